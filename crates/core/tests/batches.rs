@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use sendoff_core::backend::Store;
@@ -308,6 +308,61 @@ async fn only_an_abort_signals_a_running_handler() {
             Vec::from_iter(ended.iter().map(|one| (one.outcome.as_str(), one.failed_attempts)));
         assert_eq!(outcomes, [(first, 0), ("skipped", 0)]);
     }
+}
+
+/// Takes several messages at once, and records their ids and whether the call was signalled.
+#[derive(Debug, Default)]
+struct SharedCalls(Mutex<Vec<(String, bool)>>);
+
+#[async_trait::async_trait]
+impl worker::Handler for SharedCalls {
+    fn batch_max(&self) -> usize {
+        10
+    }
+
+    async fn handle(
+        &self,
+        _: &ConsumerName,
+        deliveries: Vec<Delivery>,
+        _: Duration,
+    ) -> worker::Outcome {
+        sleep(SECOND * 6).await;
+        let is_signalled = deliveries.iter().any(Delivery::is_aborted);
+        let ids = deliveries.iter().map(|delivery| delivery.message.id().to_owned());
+        self.0.lock().unwrap().extend(ids.map(|id| (id, is_signalled)));
+        worker::Outcome::Applied
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_abort_signals_no_other_message() {
+    let row = |id| Message::builder("shop", "row").id(id).build().unwrap();
+    let barriers = Barriers::new();
+    let shop = Shop::with(plan(), &[row("aborted")]).await;
+    let mut transaction = shop.memory.begin();
+    barriers
+        .fan_out(&mut transaction, barriers.plan("other").unwrap(), &[row("member")])
+        .await
+        .unwrap();
+    transaction.commit().await.unwrap();
+    shop.store.admin().send_all(&[row("ordinary")]).await.unwrap();
+
+    let abort = async {
+        sleep(SECOND * 3).await;
+        let mut transaction = shop.memory.begin();
+        barriers.abort(&mut transaction, "b").await.unwrap();
+        transaction.commit().await.unwrap();
+        sleep(SECOND * 30).await;
+    };
+    let calls = Arc::new(SharedCalls::default());
+    shop.worker(Subscriber::with_handler("rows", ["row"], calls.clone()).unwrap()).run(abort).await;
+
+    let mut seen = calls.0.lock().unwrap().clone();
+    seen.sort();
+    assert_eq!(
+        seen,
+        [("aborted".into(), true), ("member".into(), false), ("ordinary".into(), false)]
+    );
 }
 
 #[tokio::test(start_paused = true)]

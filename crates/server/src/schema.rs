@@ -147,6 +147,18 @@ pub(crate) struct MemberOutcome {
     #[schema(format = DateTime)]
     at: Option<String>,
     channel: String,
+    #[schema(inline, required = false)]
+    late: LateOutcome,
+}
+
+/// How a member's message last ended, if its batch does not count that.
+#[derive(ToSchema)]
+pub(crate) struct LateOutcome {
+    ok: bool,
+    #[schema(required = false)]
+    error: String,
+    #[schema(value_type = Value, required = false)]
+    result: (),
 }
 
 /// A barrier's state and counts.

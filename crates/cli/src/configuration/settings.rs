@@ -63,7 +63,7 @@ settings! { RELAY:
     RELAY_HOLD = Setting::new("relay.hold", Kind::Word(&["key", "all", "none"]))
         .default("key").flag("hold", "SCOPE").help("Which later messages wait for a failed one; a layout defaults to all");
     RELAY_RESOLVE_MEMBERS = Setting::new("relay.resolve_members", Kind::Word(&["on-ack", "on-publish"]))
-        .default("on-ack").help("When a batch's member succeeds if only a target takes it; needs lanes and a subscriber");
+        .default("on-ack").help("When a batch's member succeeds if only a target takes it; needs lanes");
     RELAY_DRAIN = Setting::new("relay.drain", Kind::Duration)
         .default("0s").flag("drain", "DURATION")
         .help("How long to keep fetching new messages after a stop signal");

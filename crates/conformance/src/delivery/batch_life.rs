@@ -10,10 +10,10 @@ use sendoff_core::time::{Clock, Timestamp};
 
 use super::batch::member;
 use super::batch_model::quarantine;
-use super::fixture::{Client, HOUR, Subject, start};
+use super::fixture::{Client, HOUR, Subject, start, subscribers};
 
 impl Client {
-    async fn reason(&self, id: &str) -> Result<Option<Reason>> {
+    pub(super) async fn reason(&self, id: &str) -> Result<Option<Reason>> {
         Ok(self
             .store
             .barriers()?
@@ -22,7 +22,11 @@ impl Client {
             .and_then(|status| status.reason))
     }
 
-    async fn refusal(&self, id: &str, change: barrier::Change) -> Result<Option<RefusalCode>> {
+    pub(super) async fn refusal(
+        &self,
+        id: &str,
+        change: barrier::Change,
+    ) -> Result<Option<RefusalCode>> {
         let answer = self.store.barriers()?.change_barrier(&BarrierId::new(id)?, &change).await?;
         Ok(answer.err().map(|refusal| refusal.code()))
     }
@@ -70,6 +74,33 @@ pub async fn a_batch_lasts_as_long_as_its_delayed_members<S: Subject>() -> Resul
     assert_eq!(Vec::from_iter(rows.iter().map(|row| row.is_cancelled)), [false, true]);
     client.claim(&[(&rows[0], Change::Complete)]).await?;
     assert_eq!(client.relay().await?, ["b", "parent"]);
+    Ok(())
+}
+
+/// The parent is kept first for a member, and then for its continuation.
+pub async fn finished_children_last_as_long_as_their_parent<S: Subject>() -> Result<()> {
+    let (subject, client) = start::<S>().await?;
+    client.batch("parent", &["slow"]).await?;
+    client.create("child", &["grandchild"], Policy::all()).await?;
+    client.batch("grandchild", &["quick"]).await?;
+    client.command(BatchAction::Nest, "parent", "child").await?;
+    client.command(BatchAction::Nest, "child", "grandchild").await?;
+    client.end(&["quick"], Change::Complete).await?;
+    assert_eq!(client.relay().await?, ["grandchild", "child"]);
+    client.deliveries.register(&subscribers(&[("billing", "done")]), HOUR).await?;
+
+    for is_kept in [true, true, false] {
+        for days in [5, 8] {
+            if !subject.age(HOUR * 24 * days).await {
+                return Ok(());
+            }
+            subject.open()?.outbox().sweep(1_000).await?;
+        }
+        for batch in ["child", "grandchild"] {
+            assert_eq!(client.outcomes(batch).await?.len(), usize::from(is_kept), "{batch}");
+        }
+        client.complete_all().await?;
+    }
     Ok(())
 }
 

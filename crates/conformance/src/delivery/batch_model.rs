@@ -6,7 +6,7 @@ use sendoff_core::Result;
 use sendoff_core::barrier::members::{Removal, release};
 use sendoff_core::barrier::{self, BarrierId, Counting, Policy, Reason};
 use sendoff_core::store::delivery::{
-    BatchAction, Change, DeliveryRow, DeliveryState, GiveUp, MemberResult, Release, Update, Want,
+    BatchAction, Change, DeliveryRow, DeliveryState, MemberResult, Release, Update, Want,
 };
 use sendoff_core::time::Timestamp;
 
@@ -36,7 +36,7 @@ struct Run<'a, S> {
 pub(super) fn quarantine() -> Change {
     let mut release = Release::default();
     (release.state, release.reason) = (Some(DeliveryState::Quarantined), Some("attempts".into()));
-    release.give_up = Some(GiveUp::default());
+    release.give_up.get_or_insert_default().reason = "attempts".into();
     release.into()
 }
 
@@ -58,7 +58,9 @@ impl<S: Subject> Run<'_, S> {
 
     fn list(&mut self, id: String) {
         let member = match self.model.endings.last().filter(|_| !self.model.is_open) {
-            Some(Reason::All | Reason::Unmet) => return,
+            Some(Reason::All | Reason::Unmet) if self.model.names(&[Member::Failed]).is_empty() => {
+                return;
+            }
             Some(Reason::FirstFailure) => Member::Missing,
             _ => Member::Pending,
         };
@@ -67,6 +69,10 @@ impl<S: Subject> Run<'_, S> {
 
     fn report(&mut self, id: &str, is_success: bool, is_gone: bool) {
         if self.model.members.contains_key(id) {
+            let is_repair = is_success && self.model.is_open && !self.ended.contains_key(id);
+            if is_repair && self.model.members[id] == Member::Failed {
+                self.model.members.insert(id.to_owned(), Member::Pending);
+            }
             self.model.ack(&[(id.to_owned(), is_success)]);
             if is_gone {
                 self.ended.entry(id.to_owned()).or_insert(is_success);
@@ -227,6 +233,17 @@ impl<S: Subject> Run<'_, S> {
             Vec::from_iter(outcomes.keys().cloned()),
             model.names(&[Member::Succeeded, Member::Failed])
         );
+
+        for (id, was_handled) in &self.ended {
+            let late = client.late(batch, &[id]).await?.remove(0);
+            let shown = if late == "-" {
+                outcomes.get(id).map(barrier::Outcome::is_ok)
+            } else {
+                Some(late.starts_with("ok"))
+            };
+            assert_eq!(shown, Some(*was_handled), "{id}");
+        }
+
         for (id, outcome) in outcomes {
             assert!(!outcome.is_ok() || self.billed.contains(&id), "{id} was never handled");
             let result = (model.members[&id] == Member::Succeeded).then(|| id.clone());

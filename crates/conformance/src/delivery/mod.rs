@@ -12,6 +12,8 @@ pub mod admin;
 pub mod batch;
 pub mod batch_life;
 pub mod batch_model;
+pub mod batch_results;
+pub mod batch_targets;
 pub mod claim;
 pub mod fan_out;
 mod fixture;
@@ -20,7 +22,7 @@ pub mod model;
 pub use fixture::Subject;
 
 /// The number of cases in the suite.
-pub const CASES: usize = 31;
+pub const CASES: usize = 39;
 
 /// Checks a generated list of cases against the committed count and the source files.
 pub fn check_the_list(listed: &[&str]) {
@@ -32,6 +34,8 @@ pub fn check_the_list(listed: &[&str]) {
             include_str!("batch.rs"),
             include_str!("batch_life.rs"),
             include_str!("batch_model.rs"),
+            include_str!("batch_results.rs"),
+            include_str!("batch_targets.rs"),
             include_str!("claim.rs"),
             include_str!("fan_out.rs"),
             include_str!("model.rs"),
@@ -60,6 +64,7 @@ macro_rules! delivery_suite {
             }
             batch_life {
                 a_batch_lasts_as_long_as_its_delayed_members
+                finished_children_last_as_long_as_their_parent
                 an_earlier_message_with_its_id_does_not_hold_a_member
                 a_retry_leads_to_a_second_continuation
                 a_retry_reaches_a_failed_child
@@ -69,6 +74,17 @@ macro_rules! delivery_suite {
             }
             batch_model {
                 a_batch_continues_once_whatever_happens
+            }
+            batch_results {
+                a_cancelled_batch_shows_which_members_ran
+                a_repair_counts_while_its_batch_is_open
+                a_repair_meets_a_quota_but_cannot_undo_a_first_failure
+                a_repaired_member_gets_the_outcome_of_its_child
+                a_member_that_is_requeued_before_the_reopening_adds_members
+            }
+            batch_targets {
+                a_cancelled_batch_publishes_no_member
+                a_publish_resolves_its_member_without_a_subscriber
             }
             claim {
                 only_the_first_of_a_key_is_claimed

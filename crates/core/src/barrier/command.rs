@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Answer;
-use super::answer::{Ack, AckBatch, AckedBatch, MemberAnswer};
+use super::answer::{Ack, AckBatch};
 use super::json::Json;
 use super::name::{BarrierId, MemberName};
 use super::outcome::Outcome;
@@ -53,20 +53,6 @@ impl BatchCommand {
         let ended = self.members.iter().filter(|id| self.error.is_some() || !children.contains(id));
         let acks = ended.map(ack).collect::<Result<_>>()?;
         Ok(AckBatch::new(BarrierId::new(&self.batch)?, acks).by(Self::CHANNEL))
-    }
-
-    /// Those of a report's acknowledgements that a reopening will need: their messages are gone, and their
-    /// members have not succeeded. `None` if there are none.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn final_acks(&self, mut batch: AckBatch, acked: &Answer<AckedBatch>) -> Option<AckBatch> {
-        let mut answers = acked.as_ref().ok().filter(|_| self.is_final())?.answers.iter();
-        batch.acks.retain(|one| match answers.next() {
-            Some(MemberAnswer::Duplicate { winner, .. }) => !winner.outcome().is_ok(),
-            Some(MemberAnswer::Refused(refusal)) => refusal.code() == RefusalCode::Conflict,
-            _ => !one.outcome.is_ok(),
-        });
-        (!batch.acks.is_empty()).then_some(batch)
     }
 
     /// Decides what the relay does with the command after it was applied.

@@ -1,6 +1,6 @@
 //! The interfaces that a database implements for barriers.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use std::future::Future;
 
@@ -8,7 +8,8 @@ use async_trait::async_trait;
 
 use super::Answer;
 use super::answer::{AckBatch, AckedBatch, Change, Changed, Created};
-use super::name::BarrierId;
+use super::name::{BarrierId, MemberName};
+use super::outcome::Outcome;
 use super::plan::{Member, Plan};
 use super::status::{Outcomes, Page, Status, Which, Why};
 use super::task::InternalTask;
@@ -147,6 +148,19 @@ pub trait BarrierAdmin: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// Database errors.
     async fn barrier_outcomes(&self, page: &Page) -> Result<Option<Outcomes>>;
+
+    /// The late outcomes of these members of a batch. A member has one if the batch does not count how its
+    /// message last ended, as after a cancellation or a deadline. Pass one page of members at a time.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn barrier_late_outcomes(
+        &self,
+        _id: &BarrierId,
+        _members: &[MemberName],
+    ) -> Result<BTreeMap<MemberName, Outcome>> {
+        Ok(BTreeMap::new())
+    }
 
     /// What the barrier is waiting for, or `None` if it does not exist.
     ///

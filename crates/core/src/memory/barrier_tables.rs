@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use tokio::sync::OwnedMutexGuard;
 
 use crate::barrier::plain::{BarrierCounts, Found, Header};
-use crate::barrier::{BarrierId, EVIDENCE_MAX, Evidence, Json, MemberName};
+use crate::barrier::{BarrierId, EVIDENCE_MAX, Evidence, Json, MemberName, Outcome};
 use crate::message::TopicPattern;
 use crate::store::delivery::Cancellation;
 
@@ -36,9 +36,18 @@ pub(super) struct Row {
     pub(super) group: String,
     pub(super) found: Found,
     pub(super) final_outcome: Option<String>,
+    pub(super) last_failure: Option<String>,
 }
 
 impl Row {
+    pub(super) fn late_outcome(&self) -> Option<Outcome> {
+        let latest = Outcome::decode(self.final_outcome.as_ref().or(self.last_failure.as_ref())?);
+        match &self.found.resolved {
+            Some((counted, ..)) if counted.is_ok() || *counted == latest => None,
+            _ => Some(latest),
+        }
+    }
+
     fn is_pending(&self) -> bool {
         self.found.resolved.is_none() && !self.found.missing
     }

@@ -11,7 +11,8 @@ use super::delivery::MemoryDeliveries;
 use super::row::Stored;
 use super::shared::later;
 use super::state::State;
-use crate::barrier::{BarrierId, BarrierState, LIVES, MemberName, Reason};
+use crate::barrier::plain::Header;
+use crate::barrier::{BarrierId, BarrierState, Continuation, LIVES, MemberName, Reason};
 use crate::error::{Error, ErrorKind, Result};
 use crate::store::delivery::{
     BatchAction, BatchBarrier, BatchCommand, BatchMember, BatchStore, Cancellation, DeliveryRow,
@@ -79,6 +80,10 @@ impl BatchStore for MemoryDeliveries {
                     .ok()
             })
             .collect())
+    }
+
+    async fn nests_near_message(&self, seq: i64) -> Result<Vec<BatchCommand>> {
+        self.nests_near(seq).await
     }
 
     async fn expires_in(&self, id: &str) -> Result<Option<Duration>> {
@@ -214,6 +219,53 @@ impl BatchStore for MemoryDeliveries {
         }
         Ok(())
     }
+
+    async fn continuing_parents(&self, within: Duration) -> Result<Vec<String>> {
+        let tables = self.tables().await?;
+        let (state, now) = self.lock()?;
+        let limit = later(now, within);
+
+        let mut parents = BTreeSet::new();
+        for (_, parent) in expiring_children(&tables, limit) {
+            if let Some(continuation) = &parent.continuation_id
+                && parent.expires_at <= limit
+                && state.deliveries.has(Continuation::SOURCE, continuation)
+            {
+                parents.insert(parent.id.id().to_owned());
+            }
+        }
+        Ok(Vec::from_iter(parents))
+    }
+
+    async fn keep_children(&self, within: Duration) -> Result<bool> {
+        let mut tables = self.tables().await?;
+        let outlived: Vec<_> = expiring_children(&tables, later(self.0.now(), within))
+            .filter(|(child, parent)| child.expires_at < parent.expires_at)
+            .map(|(child, parent)| (child.no, parent.expires_at))
+            .collect();
+
+        for (no, expires_at) in &outlived {
+            if let Some(child) = tables.barriers.get_mut(no) {
+                child.header.expires_at = *expires_at;
+            }
+        }
+        Ok(!outlived.is_empty())
+    }
+}
+
+/// Each child that expires by this time, with its parent.
+fn expiring_children(
+    tables: &BarrierTables,
+    limit: Timestamp,
+) -> impl Iterator<Item = (&Header, &Header)> {
+    let expiring =
+        tables.barriers.values().filter(move |barrier| barrier.header.expires_at <= limit);
+    expiring.filter_map(|StoredBarrier { header: child, .. }| {
+        let parent = tables.batch(&child.parent.as_ref()?.id)?;
+        let is_current = tables.batch(child.id.id())?.header.no == child.no;
+        let is_listed = parent.members.contains_key(&MemberName::new(child.id.id()).ok()?);
+        (is_current && is_listed).then_some((child, &parent.header))
+    })
 }
 
 fn expires_in(barrier: &StoredBarrier, now: Timestamp) -> Option<Duration> {

@@ -11,7 +11,7 @@ use super::store::MemoryStore;
 use crate::error::{Error, ErrorKind, Result};
 use crate::message::Message;
 use crate::publisher::PublishError;
-use crate::store::delivery::Subscribers;
+use crate::store::delivery::{DeliveryStore, Subscribers};
 use crate::store::{
     ActionRequest, Age, AgeFrom, Backlog, ClaimRequest, ClaimResult, ClaimStore, Claimed,
     ClaimedRow, Excluded, Mark, Marked, OutboxAdmin, OutboxStore, PauseFilter, PublishFailure,
@@ -106,6 +106,10 @@ impl ClaimStore for MemoryStore {
 
     async fn sweep(&self, rows_max: u32) -> Result<u64> {
         OutboxStore::sweep(self, rows_max).await
+    }
+
+    fn member_store(&self) -> Option<Arc<dyn DeliveryStore>> {
+        OutboxStore::member_store(self)
     }
 
     async fn attend(&self, message: &Message) -> Result<(), PublishError> {

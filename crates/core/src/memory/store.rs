@@ -304,6 +304,10 @@ impl OutboxStore for MemoryStore {
         Ok(state.resume_parked(request, now))
     }
 
+    fn member_store(&self) -> Option<Arc<dyn DeliveryStore>> {
+        Some(self.deliveries())
+    }
+
     async fn attend(&self, message: &Message) -> Result<(), PublishError> {
         renew_for_task(&MemoryDeliveries(Arc::clone(&self.shared)), message).await?;
         match BatchCommand::of(message)? {

@@ -19,6 +19,7 @@ mod lanes;
 mod limit;
 mod load;
 pub(crate) mod local_worker;
+pub(crate) mod members;
 mod once;
 pub(crate) mod pace;
 mod periodic;
@@ -116,6 +117,7 @@ pub(crate) struct Parts {
     pub(crate) timings: Timings,
     pub(crate) gate: Option<Arc<dyn Gate>>,
     pub(crate) tasks: Option<Arc<dyn Publisher>>,
+    pub(crate) members: Box<members::Members>,
     pub(crate) subscribers: subscribers::Registry,
 }
 
@@ -237,6 +239,7 @@ impl<R> RelayBuilder<R> {
             timings: Timings::default(),
             gate: None,
             tasks: None,
+            members: Box::default(),
             subscribers: subscribers::Registry::default(),
         };
         Self(parts, PhantomData)

@@ -105,7 +105,7 @@ impl Routes {
     }
 
     /// Lets a confirmed publish resolve a batch's member that no subscriber takes. Otherwise such a member
-    /// waits for an acknowledgement. This needs lanes, and an outbox that has a subscriber.
+    /// waits for an acknowledgement. This needs lanes.
     #[must_use]
     pub fn resolving_members(self) -> Self {
         Self { resolves_members: true, ..self }

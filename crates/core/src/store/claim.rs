@@ -165,6 +165,11 @@ pub trait ClaimStore: fmt::Debug + Send + Sync + 'static {
         let _ = relay;
         Ok(())
     }
+
+    /// See [`super::OutboxStore::member_store`].
+    fn member_store(&self) -> Option<Arc<dyn super::delivery::DeliveryStore>> {
+        None
+    }
 }
 
 /// What to claim.

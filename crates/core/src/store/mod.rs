@@ -177,6 +177,12 @@ pub trait OutboxStore: fmt::Debug + Send + Sync + 'static {
         None
     }
 
+    /// Where a relay checks and reports the members of batches, even if there is no subscriber.
+    /// A store that wraps another one should pass this on.
+    fn member_store(&self) -> Option<Arc<dyn delivery::DeliveryStore>> {
+        None
+    }
+
     /// Whether a relay may poll every few milliseconds while messages flow. Return `false` if
     /// reads are billed.
     fn allows_quick_polls(&self) -> bool {

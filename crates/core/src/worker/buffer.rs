@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::suspects;
 use crate::message::Message;
-use crate::store::delivery::{DeliveryRow, Want};
+use crate::store::delivery::{DeliveryRow, Membership, Want};
 
 /// A claimed delivery that has not started within this time is released, so that another worker can take it.
 pub(super) const STARTS_WITHIN: Duration = Duration::from_millis(250);
@@ -26,6 +26,10 @@ pub(super) struct Job {
 }
 
 impl Job {
+    fn abort_scope(&self) -> Option<(&str, Membership)> {
+        Some((&self.row.member.as_ref()?.batch, self.row.membership))
+    }
+
     /// Whether this time may have passed since the claim. A job with a key may have waited in its line.
     pub(super) fn may_be_older_than(&self, time: Duration) -> bool {
         self.row.line.is_some()
@@ -133,16 +137,27 @@ impl Buffer {
         }
     }
 
+    /// Takes the jobs of one call. A client has one abort signal for the whole call, so they are all
+    /// members of the same batch, or none is a member.
     pub(super) fn take(&mut self, subscriber: usize, batch_max: usize) -> Vec<Job> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        while batch.len() < batch_max
+        let waiting = &mut self.jobs[subscriber];
+        let mut taken: Vec<Job> = Vec::new();
+        let mut bytes = 0;
+        let mut index = 0;
+
+        // Each job is the first of its line, so passing one over keeps every key's order.
+        while taken.len() < batch_max
             && bytes < BATCH_BYTES
-            && let Some(job) = self.jobs[subscriber].pop_front()
+            && let Some(job) = waiting.get(index)
         {
+            if taken.first().is_some_and(|first| first.abort_scope() != job.abort_scope()) {
+                index += 1;
+                continue;
+            }
             bytes += job.expires_at.map_or(BATCH_BYTES, |_| job.row.body_bytes);
-            batch.push(job);
+            taken.extend(waiting.remove(index));
         }
-        batch
+        taken
     }
 
     /// Removes the deliveries that have waited too long, and every delivery of a subscriber that `returns_all`.

@@ -1,6 +1,5 @@
 //! One call of a subscriber's handler.
 
-use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
@@ -12,13 +11,13 @@ use tokio::time::timeout;
 
 use super::attempt::AttemptResult;
 use super::buffer::Job;
-use super::cancellations::KNOWN_WITHIN;
 use super::handler::Delivery;
 use super::setup::Setup;
+use crate::barrier::members::KNOWN_WITHIN;
 use crate::consumer::DeliveryClaim;
 use crate::inbox::ConsumerName;
 use crate::publisher::{PublishClass, PublishError};
-use crate::store::delivery::Update;
+use crate::store::delivery::{BatchMember, Membership, Update};
 
 /// How long the store may take to show that it is up.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -30,11 +29,10 @@ pub(super) fn call(
     jobs: &[Job],
     before: Option<Update>,
 ) -> impl Future<Output = AttemptResult> + use<> {
-    let batches = BTreeSet::from_iter(
-        jobs.iter().filter_map(|job| Some(job.row.member.as_ref()?.batch.clone())),
-    );
+    let members = Vec::from_iter(jobs.iter().filter_map(|job| job.row.member.as_deref().cloned()));
     let has_waited =
-        !batches.is_empty() && jobs.iter().any(|job| job.may_be_older_than(KNOWN_WITHIN));
+        !members.is_empty() && jobs.iter().any(|job| job.may_be_older_than(KNOWN_WITHIN));
+    let is_undecided = jobs.iter().any(|job| job.row.membership == Membership::Undecided);
     let mut deliveries = Vec::from_iter(jobs.iter().map(|job| delivery(setup, subscriber, job)));
     let setup = Arc::clone(setup);
     setup.progress.begun(jobs.len() as u64);
@@ -44,20 +42,26 @@ pub(super) fn call(
         {
             return AttemptResult::Cancelled;
         }
-        let Some(store) = setup.deliveries.batches().filter(|_| !batches.is_empty()) else {
+
+        // The members of one call have the same batch.
+        let Some((store, BatchMember { batch, .. })) =
+            setup.deliveries.batches().zip(members.first())
+        else {
             return attempt(&setup, subscriber, deliveries).await;
         };
         // A member that is released here is skipped at its next claim.
-        if has_waited && setup.cancellations.is_cancelled(store, &batches).await {
+        if has_waited && setup.cancellations.is_cancelled(store, batch).await {
             return AttemptResult::Cancelled;
         }
+
+        let undecided = if is_undecided { &members[..] } else { &[] };
         let abort = watch::Sender::new(false);
         deliveries.iter_mut().for_each(|one| one.abort = Some(abort.subscribe()));
         let mut running = pin!(attempt(&setup, subscriber, deliveries));
         tokio::select! {
             biased;
             result = &mut running => return result,
-            () = setup.cancellations.aborted(store, &batches) => abort.send_replace(true),
+            () = setup.cancellations.aborted(store, batch, undecided) => abort.send_replace(true),
         };
         Some(running.await)
             .filter(|result| !result.blames_a_message())

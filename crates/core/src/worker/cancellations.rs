@@ -8,11 +8,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::barrier::members::cancellations;
-use crate::store::delivery::{BatchStore, Cancellation};
+use crate::barrier::members::{KNOWN_WITHIN, cancellations};
+use crate::store::delivery::{BatchMember, BatchStore, Cancellation, Membership};
 
-/// A member starts only if its batch was not cancelled this long before.
-pub(super) const KNOWN_WITHIN: Duration = Duration::from_millis(50);
 /// How often the batch of a running member is checked.
 const ABORT_CHECK_EVERY: Duration = Duration::from_secs(1);
 const READ_WITHIN: Duration = Duration::from_secs(5);
@@ -27,48 +25,60 @@ pub(super) struct Cancellations {
 }
 
 impl Cancellations {
-    /// Whether any of these batches is cancelled.
-    pub(super) async fn is_cancelled(
-        &self,
-        store: &dyn BatchStore,
-        batches: &BTreeSet<String>,
-    ) -> bool {
-        self.strongest(store, batches, KNOWN_WITHIN).await.is_some()
+    pub(super) async fn is_cancelled(&self, store: &dyn BatchStore, batch: &str) -> bool {
+        self.of_batch(store, batch, KNOWN_WITHIN).await.is_some()
     }
 
-    /// Completes once one of these batches is aborted.
-    pub(super) async fn aborted(&self, store: &dyn BatchStore, batches: &BTreeSet<String>) {
+    /// Completes once the batch is aborted, and lists the messages that were `undecided` at their claim.
+    pub(super) async fn aborted(
+        &self,
+        store: &dyn BatchStore,
+        batch: &str,
+        undecided: &[BatchMember],
+    ) {
         loop {
             sleep(ABORT_CHECK_EVERY).await;
-            if self.strongest(store, batches, ABORT_CHECK_EVERY).await == Some(Cancellation::Abort)
+            if self.of_batch(store, batch, ABORT_CHECK_EVERY).await == Some(Cancellation::Abort)
+                && are_listed(store, undecided).await
             {
                 return;
             }
         }
     }
 
-    async fn strongest(
+    async fn of_batch(
         &self,
         store: &dyn BatchStore,
-        batches: &BTreeSet<String>,
+        batch: &str,
         age_max: Duration,
     ) -> Option<Cancellation> {
         let asked_at = Instant::now();
-        self.wanted().extend(batches.iter().cloned());
+        self.wanted().insert(batch.to_owned());
+
         let mut known = self.known.lock().await;
-        if batches.iter().any(|id| known.get(id).is_none_or(|(at, _)| *at + age_max <= asked_at)) {
-            let (began, wanted) = (Instant::now(), std::mem::take(&mut *self.wanted()));
-            let ids = wanted.union(batches).map(String::as_str).collect();
+        if known.get(batch).is_none_or(|(at, _)| *at + age_max <= asked_at) {
+            let began = Instant::now();
+            let wanted = std::mem::take(&mut *self.wanted());
+            let ids = wanted.iter().map(String::as_str).chain([batch]).collect();
             // The worker's other calls report an outage. Until it ends, the state at the claim holds.
             let found = timeout(READ_WITHIN, cancellations(store, &ids)).await;
             let found = found.ok().and_then(Result::ok).unwrap_or_default();
             known.retain(|_, (at, _)| *at + ABORT_CHECK_EVERY > began);
             known.extend(ids.iter().map(|&id| (id.to_owned(), (began, found.get(id).copied()))));
         }
-        batches.iter().filter_map(|id| known.get(id)?.1).max()
+        known.get(batch)?.1
     }
 
     fn wanted(&self) -> MutexGuard<'_, BTreeSet<String>> {
         self.wanted.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// A message that only has a forwarded header must not get its batch's signal.
+async fn are_listed(store: &dyn BatchStore, members: &[BatchMember]) -> bool {
+    let members = Vec::from_iter(members);
+    let Ok(Ok(memberships)) = timeout(READ_WITHIN, store.memberships(&members)).await else {
+        return false;
+    };
+    memberships.iter().all(|membership| *membership == Membership::Listed)
 }

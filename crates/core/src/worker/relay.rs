@@ -51,6 +51,7 @@ fn build(setup: &Setup, subscribers: Registry) -> Result<Relay> {
         timings: setup.timings.clone(),
         gate: None,
         tasks: None,
+        members: Box::default(),
         subscribers,
     };
     Ok(Relay { parts: parts.checked()? })

@@ -1,6 +1,6 @@
 //! Lists and explains barriers. Their state is a payload, so it is left out.
 
-use sendoff_core::barrier::{BarrierId, BarrierState, Outcomes, Page, Refusal, Status, Which};
+use sendoff_core::barrier::{BarrierId, BarrierState, Page, Refusal, Status, Which};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -8,6 +8,7 @@ use super::failure::Result;
 use super::paging::page_size;
 use super::service::Service;
 use crate::operations;
+use crate::operations::results::{self, ResultsPage};
 use crate::operations::why::{self, Diagnosis, MemberMessage};
 
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -68,20 +69,23 @@ impl Service {
         }
         let missing =
             Page { id: id.clone(), which: Which::Missing, after: None, limit: 5, only: None };
-        Ok(!self.member_messages(id, &self.members(&missing).await?).await?.is_empty())
+        let missing = self.members(&missing).await?;
+        Ok(missing.members.iter().any(|result| result.late.is_some())
+            || !self.member_messages(id, &missing).await?.is_empty())
     }
 
     pub(crate) async fn member_messages(
         &self,
         id: &BarrierId,
-        page: &Outcomes,
+        page: &ResultsPage,
     ) -> Result<Vec<MemberMessage>> {
-        let members = Vec::from_iter(page.members.iter().map(|one| one.member.clone()));
+        let members =
+            Vec::from_iter(page.members.iter().map(|result| result.counted.member.clone()));
         self.read(why::messages(self.store()?, id, &members)).await
     }
 
-    pub(crate) async fn members(&self, page: &Page) -> Result<Outcomes> {
-        let members = self.read(self.store()?.barriers()?.barrier_outcomes(page)).await?;
+    pub(crate) async fn members(&self, page: &Page) -> Result<ResultsPage> {
+        let members = self.read(results::read(&*self.store()?.barriers()?, page)).await?;
         Ok(members.ok_or_else(|| Refusal::not_found(&page.id))?)
     }
 }

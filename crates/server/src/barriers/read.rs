@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use sendoff_core::barrier::{MemberName, MemberOutcome, Page, Refusal, RefusalCode, Which};
+use sendoff_core::barrier::{MemberName, Page, Refusal, RefusalCode, Which};
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::{router::OpenApiRouter, routes};
@@ -12,6 +12,7 @@ use utoipa_axum::{router::OpenApiRouter, routes};
 use super::context::{Context, IdParameter, barrier, location};
 use crate::json::StatusWithState;
 use crate::openapi::with_problems;
+use crate::operations::results::{MemberResult, read};
 use crate::problem::{Code, Problem};
 use crate::schema;
 use crate::url;
@@ -41,7 +42,7 @@ async fn status(State(api): State<Arc<Context>>, request: Request) -> Result<Res
 struct Results {
     id: String,
     #[schema(value_type = Vec<schema::MemberOutcome>, inline)]
-    members: Vec<MemberOutcome>,
+    members: Vec<MemberResult>,
     #[schema(value_type = Option<schema::Name>, required)]
     next_after: Option<MemberName>,
     /// The path and query of the next page.
@@ -78,8 +79,7 @@ async fn results(State(api): State<Arc<Context>>, request: Request) -> Result<Re
     let (head, _) = request.into_parts();
     let uri = &head.uri;
     let page = page(uri.path(), uri.query().unwrap_or_default())?;
-    let outcomes =
-        api.admin.barrier_outcomes(&page).await?.ok_or_else(|| Refusal::not_found(&page.id))?;
+    let outcomes = read(&*api.admin, &page).await?.ok_or_else(|| Refusal::not_found(&page.id))?;
     if let (Some(name), true) = (&page.only, outcomes.members.is_empty()) {
         let detail = format!("the barrier {} has no member {name:?}", page.id);
         return Err(Refusal::new(RefusalCode::UnknownMember, detail).into());

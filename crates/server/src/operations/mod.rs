@@ -14,6 +14,7 @@ pub mod messages;
 pub mod pauses;
 pub mod quarantine;
 pub mod resend;
+pub mod results;
 pub mod sample;
 pub mod subscribers;
 pub mod why;

@@ -1,8 +1,10 @@
 //! Row-lock mode: each claim is a transaction that locks its rows.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use sendoff_core::lane::Lane;
-use sendoff_core::store::delivery::Subscribers;
+use sendoff_core::store::delivery::{DeliveryStore, Subscribers};
 use sendoff_core::store::{
     ActionRequest, Backlog, ClaimRequest, ClaimResult, ClaimStore, Claimed, ClaimedRow, Excluded,
     Mark, Marked, OutboxAdmin, OutboxStore, Outcome, PauseFilter, ProgressCheck, PublishFailure,
@@ -91,6 +93,10 @@ impl ClaimStore for MySqlStore {
 
     async fn sweep(&self, rows_max: u32) -> Result<u64> {
         OutboxStore::sweep(self, rows_max).await
+    }
+
+    fn member_store(&self) -> Option<Arc<dyn DeliveryStore>> {
+        OutboxStore::member_store(self)
     }
 
     async fn attend(&self, message: &Message) -> Result<(), PublishError> {

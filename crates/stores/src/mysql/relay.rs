@@ -115,6 +115,10 @@ impl OutboxStore for MySqlStore {
         sweep.finish()
     }
 
+    fn member_store(&self) -> Option<Arc<dyn DeliveryStore>> {
+        Some(self.deliveries.clone())
+    }
+
     async fn attend(&self, message: &Message) -> Result<(), PublishError> {
         crate::sql::barrier::tasks::run(self, message).await
     }

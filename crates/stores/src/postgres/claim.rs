@@ -5,7 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures_util::future::{OptionFuture, join3};
 use sendoff_core::publisher::PublishError;
-use sendoff_core::store::delivery::Subscribers;
+use sendoff_core::store::delivery::{DeliveryStore, Subscribers};
 use sendoff_core::store::{
     ActionRequest, Backlog, ClaimRequest, ClaimResult, ClaimStore, Claimed, ClaimedRow, Excluded,
     Mark, Marked, OutboxAdmin, OutboxStore, ProgressCheck, PublishFailure, RelayId, Row, Stats,
@@ -118,6 +118,10 @@ impl ClaimStore for PostgresStore {
 
     async fn sweep(&self, rows_max: u32) -> Result<u64> {
         OutboxStore::sweep(self, rows_max).await
+    }
+
+    fn member_store(&self) -> Option<Arc<dyn DeliveryStore>> {
+        OutboxStore::member_store(self)
     }
 
     async fn attend(&self, message: &Message) -> std::result::Result<(), PublishError> {

@@ -97,7 +97,13 @@ pub(super) const MIGRATIONS: [(u32, &str); 15] = [
             include_str!("migrations/0014_schedules.sql"),
         ),
     ),
-    (15, include_str!("migrations/0015_schedules.sql")),
+    (
+        15,
+        concat!(
+            include_str!("migrations/0015_schedules.sql"),
+            include_str!("migrations/0015_batches.sql")
+        ),
+    ),
 ];
 
 /// Tables, indexes and sequences in the schema `sendoff`.
@@ -275,6 +281,8 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "barrier_name_text",
     "barrier_is_batch",
     "barrier_renew",
+    "barrier_late",
+    "barrier_expire_with_parent",
     "barrier_answered_by",
     "barrier_abort",
     "barrier_guard",

@@ -153,6 +153,10 @@ impl OutboxStore for PostgresStore {
             .await
     }
 
+    fn member_store(&self) -> Option<Arc<dyn DeliveryStore>> {
+        Some(self.deliveries.clone())
+    }
+
     async fn attend(&self, message: &Message) -> std::result::Result<(), PublishError> {
         renew_for_task(&*self.deliveries, message).await?;
         match BatchCommand::of(message)? {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use rusqlite::{Connection, OptionalExtension};
 use sendoff_core::publisher::PublishError;
-use sendoff_core::store::delivery::Subscribers;
+use sendoff_core::store::delivery::{DeliveryStore, Subscribers};
 use sendoff_core::store::{
     ActionRequest, Ask, Backlog, ClaimRequest, ClaimResult, ClaimStore, Claimed, ClaimedRow,
     Content, Excluded, LaneLease, LeaseRequest, Mark, Marked, OutboxAdmin, OutboxStore,
@@ -123,6 +123,10 @@ impl ClaimStore for SqliteStore {
 
     async fn sweep(&self, rows_max: u32) -> Result<u64> {
         OutboxStore::sweep(self, rows_max).await
+    }
+
+    fn member_store(&self) -> Option<Arc<dyn DeliveryStore>> {
+        OutboxStore::member_store(self)
     }
 
     async fn attend(&self, message: &Message) -> Result<(), PublishError> {

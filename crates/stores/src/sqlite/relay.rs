@@ -168,6 +168,10 @@ impl OutboxStore for SqliteStore {
         pause::resume(self, request).await
     }
 
+    fn member_store(&self) -> Option<Arc<dyn DeliveryStore>> {
+        Some(self.deliveries.clone())
+    }
+
     async fn attend(&self, message: &Message) -> Result<(), PublishError> {
         crate::sql::barrier::tasks::run(self, message).await
     }

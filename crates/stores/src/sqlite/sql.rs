@@ -144,7 +144,11 @@ pub(super) const MIGRATIONS: [&str; 11] = [
         "\n",
         include_str!("migrations/0010_schedules.sql")
     ),
-    include_str!("migrations/0011_schedules.sql"),
+    concat!(
+        include_str!("migrations/0011_schedules.sql"),
+        "\n",
+        include_str!("migrations/0011_batches.sql")
+    ),
 ];
 
 pub(super) const VERSION_TABLE: &str = "CREATE TABLE IF NOT EXISTS sendoff_schema_version (

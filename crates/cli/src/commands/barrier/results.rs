@@ -2,7 +2,8 @@
 
 use std::io::{self, BufWriter, Write};
 
-use sendoff::barrier::{BarrierId, MemberName, Outcomes, Page, Refusal, RefusalCode, Which};
+use sendoff::barrier::{BarrierId, MemberName, Page, Refusal, RefusalCode, Which};
+use sendoff::server::operations::results::{self, ResultsPage};
 
 use super::{member, open, require_found, text};
 use crate::arguments::ResultsArguments;
@@ -54,9 +55,9 @@ pub(super) async fn run(
     }
 }
 
-async fn next(store: &Store, page: &mut Page, left: u64) -> Result<Outcomes, Failure> {
+async fn next(store: &Store, page: &mut Page, left: u64) -> Result<ResultsPage, Failure> {
     page.limit = u32::try_from(left.min(PAGE)).unwrap_or(u32::MAX);
-    require_found(store, OPERATION, &page.id, store.barriers()?.barrier_outcomes(page).await)
+    require_found(store, OPERATION, &page.id, results::read(&*store.barriers()?, page).await)
 }
 
 struct Writer {
@@ -75,7 +76,7 @@ impl Writer {
         Ok(Self { format, to, written: 0 })
     }
 
-    fn members(&mut self, outcomes: &Outcomes) -> Result<(), Failure> {
+    fn members(&mut self, outcomes: &ResultsPage) -> Result<(), Failure> {
         for member in &outcomes.members {
             if self.format == Format::Text {
                 writeln!(self.to, "{}", text::member(member))?;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use sendoff::barrier::{Evidence, EvidenceKind, MemberOutcome, Status, Why, invisible_difference};
+use sendoff::barrier::{Evidence, EvidenceKind, Outcome, Status, Why, invisible_difference};
+use sendoff::server::operations::results::MemberResult;
 use sendoff::server::operations::why::{Diagnosis, Explained, MemberMessage};
 use sendoff::time::Timestamp;
 
@@ -207,19 +208,28 @@ pub(super) fn list(barriers: &[Status], next_after: Option<&str>) -> String {
 }
 
 /// Formats a member and its outcome on one line.
-pub(super) fn member(member: &MemberOutcome) -> String {
-    let mut text = match &member.outcome {
-        Some(outcome) if outcome.is_ok() => format!("ok       {}", member.member),
-        Some(_) => format!("failed   {}", member.member),
-        None => format!("-        {}", member.member),
+pub(super) fn member(MemberResult { counted, late, .. }: &MemberResult) -> String {
+    let word = |outcome: &Outcome| if outcome.is_ok() { "ok" } else { "failed" };
+    let mut text = match &counted.outcome {
+        Some(outcome) => {
+            format!("{:9}{}{}", word(outcome), counted.member, error_and_result(outcome))
+        }
+        None => format!("-        {}", counted.member),
     };
-    if let Some(outcome) = &member.outcome {
-        if let Some(error) = outcome.error() {
-            text.push_str(&format!("  {}", shown(error)));
-        }
-        if let Some(result) = outcome.result() {
-            text.push_str(&format!("  {}", shown(result.as_str())));
-        }
+
+    if let Some(late) = late {
+        text.push_str(&format!("  late: {}{}", word(late), error_and_result(late)));
+    }
+    text
+}
+
+fn error_and_result(outcome: &Outcome) -> String {
+    let mut text = String::new();
+    if let Some(error) = outcome.error() {
+        text.push_str(&format!("  {}", shown(error)));
+    }
+    if let Some(result) = outcome.result() {
+        text.push_str(&format!("  {}", shown(result.as_str())));
     }
     text
 }

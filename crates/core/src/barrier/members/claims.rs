@@ -13,6 +13,16 @@ use crate::store::delivery::{BatchCommand, BatchStore, Cancellation, DeliveryRow
 /// How long a batch is remembered as having no waiting command that nests it.
 const SETTLED_FOR: Duration = Duration::from_secs(1);
 
+/// A member starts only if its batch was not cancelled this long before.
+pub(crate) const KNOWN_WITHIN: Duration = Duration::from_millis(50);
+
+/// What a member's seq numbers.
+#[derive(Clone, Copy)]
+pub(super) enum SeqOf {
+    Delivery,
+    Message,
+}
+
 /// Checks the claims of one store.
 #[derive(Debug, Default)]
 pub struct ClaimCheck {
@@ -31,18 +41,8 @@ impl ClaimCheck {
         if members.is_empty() {
             return Ok(());
         }
-        let nests = self.waiting_nests(store, &members).await?;
-        let batches = members
-            .iter()
-            .map(|(_, batch)| *batch)
-            .chain(nests.iter().map(|one| &*one.batch))
-            .collect();
-        let mut cancelled = BTreeSet::from_iter(cancellations(store, &batches).await?.into_keys());
-        for nest in nests {
-            if cancelled.contains(&nest.batch) {
-                cancelled.extend(nest.members);
-            }
-        }
+
+        let cancelled = self.cancelled(store, &members, SeqOf::Delivery).await?;
         for row in rows {
             row.is_cancelled =
                 row.member.as_ref().is_some_and(|one| cancelled.contains(&one.batch));
@@ -50,11 +50,32 @@ impl ClaimCheck {
         Ok(())
     }
 
+    /// Returns the cancelled batches, given each member's seq and batch.
+    pub(super) async fn cancelled(
+        &self,
+        store: &dyn BatchStore,
+        members: &[(i64, &str)],
+        seq_of: SeqOf,
+    ) -> Result<BTreeSet<String>> {
+        let nests = self.waiting_nests(store, members, seq_of).await?;
+        let parents = nests.iter().map(|nest| &*nest.batch);
+        let batches = members.iter().map(|(_, batch)| *batch).chain(parents).collect();
+
+        let mut cancelled = BTreeSet::from_iter(cancellations(store, &batches).await?.into_keys());
+        for nest in nests {
+            if cancelled.contains(&nest.batch) {
+                cancelled.extend(nest.members);
+            }
+        }
+        Ok(cancelled)
+    }
+
     /// A new child's first members can overtake the command that links it to its parent.
     async fn waiting_nests(
         &self,
         store: &dyn BatchStore,
         members: &[(i64, &str)],
+        seq_of: SeqOf,
     ) -> Result<Vec<BatchCommand>> {
         let settled = || self.settled.lock().unwrap_or_else(PoisonError::into_inner);
         settled().retain(|_, at| at.elapsed() < SETTLED_FOR);
@@ -63,7 +84,10 @@ impl ClaimCheck {
         else {
             return Ok(Vec::new());
         };
-        let nests = store.nests_near(seq).await?;
+        let nests = match seq_of {
+            SeqOf::Delivery => store.nests_near(seq).await?,
+            SeqOf::Message => store.nests_near_message(seq).await?,
+        };
         if nests.is_empty() {
             settled().insert(batch.to_owned(), Instant::now());
         }

@@ -62,7 +62,7 @@ async fn workers_resolve(store: &dyn BatchStore, all: &Subscribers, batch: &str)
     Ok(false)
 }
 
-fn is_subscribed(all: &Subscribers, topic: &str) -> bool {
+pub(super) fn is_subscribed(all: &Subscribers, topic: &str) -> bool {
     all.iter().any(|(name, _)| all.takes(name, topic))
 }
 

@@ -1,4 +1,4 @@
-//! Renews the lifetime of batches that still have messages.
+//! Renews the lifetime of batches that still have messages, and keeps children for as long as their parents.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,6 +23,8 @@ const RENEW_EVERY: Duration = Duration::from_secs(1_800);
 /// A longer search has scanned a large backlog. Barriers without messages must not cause one at every sweep.
 const SEARCH_IS_SLOW: Duration = Duration::from_millis(250);
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
+/// How many pages of children one call keeps.
+const CHILD_PAGES_MAX: usize = 100;
 
 /// A store's periodic check. It remembers when its last search began, and how long that took.
 #[derive(Debug, Default)]
@@ -34,6 +36,10 @@ impl Lifetimes {
         let (mut last, began) = (self.0.lock().await, Instant::now());
         let recent = last.filter(|(at, _)| at.elapsed() < RENEW_EVERY);
         let within = if recent.is_some() { URGENT_WITHIN } else { RENEW_WITHIN };
+
+        renew_continuing(store, within).await?;
+        keep_children(store, within).await?;
+
         if store.expiring(within).await?.is_empty() {
             *last = recent.or(Some((began, Duration::ZERO)));
             return Ok(());
@@ -99,5 +105,30 @@ async fn renew(store: &dyn BatchStore) -> Result<()> {
             store.renew(&due).await?;
         }
     }
-    Ok(())
+    keep_children(store, RENEW_WITHIN).await
+}
+
+/// A barrier outlasts its expiry while its continuation waits, but its children would not.
+async fn renew_continuing(store: &dyn BatchStore, within: Duration) -> Result<()> {
+    let parents = store.continuing_parents(within).await?;
+    if parents.is_empty() {
+        return Ok(());
+    }
+
+    let mut ids = BTreeSet::from_iter(parents.iter().map(String::as_str));
+    let family = Family::read(store, &ids).await?;
+    for parent in &parents {
+        ids.extend(family.upwards(parent).map(|(id, _)| id));
+    }
+    store.renew(&ids).await
+}
+
+/// A renewed or reopened parent's continuation may read the results of children that ended long before.
+async fn keep_children(store: &dyn BatchStore, within: Duration) -> Result<()> {
+    for _ in 0..CHILD_PAGES_MAX {
+        if !store.keep_children(within).await? {
+            return Ok(());
+        }
+    }
+    Err(Error::new(ErrorKind::Timeout, "renewing child batches").detail("the next sweep continues"))
 }

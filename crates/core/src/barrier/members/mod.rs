@@ -3,11 +3,12 @@
 //! | Rule | Module |
 //! | --- | --- |
 //! | The barrier's list decides who is a member, and a cancellation reaches nested batches | `claims` |
+//! | A relay does not publish a cancelled batch's members | `publishes` |
 //! | A report of failures waits for their give-up handlers | `give_up` |
 //! | A message that ends without a delivery still resolves its member | `undelivered` |
 //! | A removed subscriber's members fail, or are excused | `removal` |
 //! | A deadline waits only for messages that could answer its barrier | `deadline` |
-//! | A batch does not expire while it has messages | `lifetime` |
+//! | A batch does not expire while it has messages, or before its parent | `lifetime` |
 //! | Failed members can run again | `retry` |
 //!
 //! The write that ends a delivery reports its member: see [`crate::store::delivery::Update`].
@@ -17,12 +18,13 @@ pub(crate) mod deadline;
 mod family;
 pub(crate) mod give_up;
 mod lifetime;
+pub(crate) mod publishes;
 mod removal;
 mod retry;
 pub(crate) mod undelivered;
 
-pub(crate) use claims::check_membership;
 pub use claims::{ClaimCheck, cancellations};
+pub(crate) use claims::{KNOWN_WITHIN, check_membership};
 pub use deadline::awaited_answer;
 pub use lifetime::{Lifetimes, renew_for_task};
 pub use removal::{Released, Removal, release};

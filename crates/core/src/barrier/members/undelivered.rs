@@ -124,14 +124,36 @@ impl Sweep {
     }
 }
 
-/// Reports the success of the members that a target has confirmed, and that no subscriber takes.
-pub(crate) async fn published(store: &dyn DeliveryStore, results: &[PublishResult]) -> Result<()> {
+/// Reports the members that a target has confirmed or that are quarantined, if no subscriber takes them.
+///
+/// An outbox that `has_subscribers` leaves the failures to its workers' [`Sweep`], which waits for a missing subscriber.
+pub(crate) async fn published(
+    store: &dyn DeliveryStore,
+    results: &[PublishResult],
+    has_subscribers: bool,
+) -> Result<()> {
     let Some(batches) = store.batches() else { return Ok(()) };
-    let confirmed = results.iter().filter(|one| matches!(one.outcome, Outcome::Published { .. }));
-    let ids = BTreeMap::from_iter(confirmed.map(|one| (one.seq, one.id.as_deref())));
-    let mut found = store.members(&Vec::from_iter(ids.keys().copied())).await?;
-    // A promoted standby may have given the seq to another message.
-    found.retain(|one| ids.get(&one.seq) == Some(&Some(&one.member.id)));
-    let members = Vec::from_iter(found.into_iter().map(|one| one.member));
-    batches.succeed(&members).await
+    let by_seq = BTreeMap::from_iter(results.iter().map(|result| (result.seq, result)));
+    let found = store.members(&Vec::from_iter(by_seq.keys().copied())).await?;
+
+    let mut confirmed = Vec::new();
+    let mut failed = Vec::new();
+    for UndeliveredMember { seq, member, .. } in found {
+        let Some(result) = by_seq.get(&seq) else { continue };
+        match &result.outcome {
+            // A promoted standby may have given the seq to another message.
+            _ if result.id.as_deref().is_some_and(|id| id != member.id) => {}
+            // A skipped member is settled like this too, but its cancellation was reported first and is final.
+            Outcome::Published { .. } => confirmed.push(member),
+            Outcome::Quarantined { reason, error, .. } if !has_subscribers => {
+                let failure =
+                    MemberFailure::Quarantined { reason: reason.as_str(), error: Some(error) };
+                failed.push((member, failure.error()));
+            }
+            _ => {}
+        }
+    }
+
+    store.fail(&failed).await?;
+    batches.succeed(&confirmed).await
 }

@@ -2,7 +2,7 @@
 
 use super::change::{change, grow};
 use super::task::ack_parent;
-use super::{Header, Members, taken};
+use super::{Header, Members, taken_or_cancelled};
 use crate::barrier::name::{BarrierId, MemberName};
 use crate::barrier::plan::{Member, Parent};
 use crate::barrier::refusal::{Refusal, RefusalCode};
@@ -35,12 +35,17 @@ pub async fn extend<M: Members>(m: &mut M, command: &BatchCommand) -> Result<Ans
             Some(header) => child = Some(Header { parent, ..header }),
         }
     }
-    let parent = match taken_or_cancelled(m, &id).await? {
+
+    let now = m.now().await?;
+    let parent = match taken_or_cancelled(m, &id, now).await? {
         Ok(header) => header,
         Err(refusal) => return Ok(Err(refusal)),
     };
-    // After an early end, members still run and add others. Those are listed, so that a cancellation stops them.
-    let has_finished = matches!(parent.reason, Some(Reason::All | Reason::Unmet));
+
+    // Members still run after an early end, and a failed one can be requeued. What they add is listed,
+    // so that a cancellation stops it and a reopening waits for it.
+    let has_finished = matches!(parent.reason, Some(Reason::All | Reason::Unmet))
+        && m.tallies(parent.no).await?.whole().failed == 0;
     let state = if has_finished { parent.state } else { BarrierState::Open };
     if let Err(refusal) =
         grow(m, &Header { sealed: false, state, ..parent.clone() }, &members).await?
@@ -69,17 +74,4 @@ async fn abort<M: Members>(m: &mut M, id: &BarrierId) -> Result<Answer<()>, M::E
         m.set_cancellation(header.no, Cancellation::Abort).await?;
     }
     Ok(Ok(()))
-}
-
-async fn taken_or_cancelled<M: Members>(
-    m: &mut M,
-    id: &BarrierId,
-) -> Result<Answer<Header>, M::Error> {
-    let now = m.now().await?;
-    Ok(match taken(m, id, now).await? {
-        Err(refusal) if refusal.code() == RefusalCode::Cancelled => {
-            m.header(id).await?.ok_or(refusal)
-        }
-        other => other,
-    })
 }

@@ -18,6 +18,7 @@ mod ended;
 mod evidence;
 mod extend;
 mod near;
+mod report;
 mod status;
 mod task;
 
@@ -27,10 +28,10 @@ pub use ack::{ack, ack_found, ack_probed};
 pub use change::{EXCLUDED, change};
 pub use close::repair;
 pub use create::create;
-#[doc(hidden)]
-pub use ended::keep_final;
 pub use evidence::evidence;
 pub use extend::extend;
+#[doc(hidden)]
+pub use report::report;
 pub use status::{readable, status, why};
 pub use task::{note_probe, run, to_probe};
 
@@ -283,6 +284,27 @@ pub trait Members: Headers {
         Ok(())
     }
 
+    /// Stores the encoded failure of messages that may run again.
+    #[doc(hidden)]
+    async fn set_last_failure(
+        &mut self,
+        _no: i64,
+        _names: &[MemberName],
+        _outcome: &str,
+    ) -> Result<(), Self::Error> {
+        Ok(())
+    }
+
+    /// Those of these members that a report has failed, and that have no final outcome.
+    #[doc(hidden)]
+    async fn repairable(
+        &mut self,
+        _no: i64,
+        _names: &[MemberName],
+    ) -> Result<Vec<MemberName>, Self::Error> {
+        Ok(Vec::new())
+    }
+
     /// A page of the pending members that have a final outcome, in order and with that outcome.
     #[doc(hidden)]
     async fn pending_final(
@@ -328,5 +350,19 @@ async fn taken<M: Headers>(
         Err(Refusal::new(RefusalCode::Cancelled, format!("the barrier {id} was cancelled{at}")))
     } else {
         Ok(header)
+    })
+}
+
+/// Like [`taken`], for a batch's commands, which also apply after a cancellation.
+async fn taken_or_cancelled<M: Headers>(
+    m: &mut M,
+    id: &BarrierId,
+    now: Timestamp,
+) -> Result<Answer<Header>, M::Error> {
+    Ok(match taken(m, id, now).await? {
+        Err(refusal) if refusal.code() == RefusalCode::Cancelled => {
+            m.header(id).await?.ok_or(refusal)
+        }
+        other => other,
     })
 }

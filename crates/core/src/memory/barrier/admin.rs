@@ -1,13 +1,14 @@
 //! The barrier admin API, for callers without a transaction.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 
 use crate::barrier::{
     Ack, AckBatch, AckedBatch, Answer, BarrierAdmin, BarrierId, BarrierTransaction, Change,
-    Changed, Created, Evidence, InternalTask, KeyProbe, MemberAnswer, Outcomes, Page, Plan, Probe,
-    Refusal, RefusalCode, Status, Why, plain,
+    Changed, Created, Evidence, InternalTask, KeyProbe, MemberAnswer, MemberName, Outcome,
+    Outcomes, Page, Plan, Probe, Refusal, RefusalCode, Status, Why, plain,
 };
 use crate::error::Result;
 use crate::memory::store::MemoryStore;
@@ -54,6 +55,20 @@ impl BarrierAdmin for MemoryStore {
 
     async fn barrier_outcomes(&self, page: &Page) -> Result<Option<Outcomes>> {
         self.begin().barrier_outcomes(page).await
+    }
+
+    async fn barrier_late_outcomes(
+        &self,
+        id: &BarrierId,
+        members: &[MemberName],
+    ) -> Result<BTreeMap<MemberName, Outcome>> {
+        let mut transaction = self.begin();
+        let ledger = transaction.ledger().await?;
+        let Some(barrier) = ledger.session.tables().last(id) else { return Ok(BTreeMap::new()) };
+
+        let late =
+            |name: &MemberName| Some((name.clone(), barrier.members.get(name)?.late_outcome()?));
+        Ok(members.iter().filter_map(late).collect())
     }
 
     async fn barrier_why(&self, id: &BarrierId) -> Result<Option<Why>> {
@@ -145,7 +160,7 @@ impl MemoryStore {
         Ok(answer)
     }
 
-    async fn record_evidence(&self, batch: &AckBatch, answers: &[MemberAnswer]) {
+    pub(super) async fn record_evidence(&self, batch: &AckBatch, answers: &[MemberAnswer]) {
         let evidence = plain::evidence(batch, answers, self.shared.now());
         if evidence.is_empty() {
             return;

@@ -39,15 +39,17 @@ impl MemoryStore {
         };
         let acks = command
             .acks(BTreeMap::from_iter(command.members.iter().filter_map(result)), &children)?;
-        let answer = self.ack_members(&acks).await?;
-        if let Some(acks) = command.final_acks(acks, &answer) {
-            let mut transaction = self.begin();
-            let mut ledger = transaction.ledger().await?;
-            let marks = ledger.marks();
-            let done = plain::keep_final(&mut ledger, &acks).await.map(drop);
-            ledger.end(marks, done)?;
-            transaction.commit().await?;
+
+        let mut transaction = self.begin();
+        let mut ledger = transaction.ledger().await?;
+        let marks = ledger.marks();
+        let done = plain::report(&mut ledger, command, &acks).await;
+        let answer = ledger.end(marks, done)?;
+        transaction.commit().await?;
+        if let Ok(acked) = &answer {
+            self.record_evidence(&acks, &acked.answers).await;
         }
+
         let tables = &mut self.shared.lock().deliveries;
         for id in command.members.iter().filter(|_| command.is_final()) {
             if !tables.rows.values().any(|row| row.names.id == *id && row.give_up.is_none()) {

@@ -134,6 +134,7 @@ impl Members for Ledger<'_> {
             let row = Row {
                 group: member.group.clone(),
                 final_outcome: None,
+                last_failure: None,
                 found: Found { resolved: None, missing: false },
             };
             self.session.set_member(no, &member.name, Some(row));
@@ -264,6 +265,31 @@ impl Members for Ledger<'_> {
                 .then(|| Row { final_outcome: Some(outcome.to_owned()), ..row.clone() })
         });
         Ok(())
+    }
+
+    async fn set_last_failure(
+        &mut self,
+        no: i64,
+        names: &[MemberName],
+        outcome: &str,
+    ) -> Result<()> {
+        self.change(no, names, |_, row| {
+            Some(Row { last_failure: Some(outcome.to_owned()), ..row.clone() })
+        });
+        Ok(())
+    }
+
+    async fn repairable(&mut self, no: i64, names: &[MemberName]) -> Result<Vec<MemberName>> {
+        let Some(barrier) = self.barrier(no) else { return Ok(Vec::new()) };
+        let is_repairable = |row: &Row| {
+            let Some((outcome, _, channel)) = &row.found.resolved else { return false };
+            !outcome.is_ok() && channel == BatchCommand::CHANNEL && row.final_outcome.is_none()
+        };
+        Ok(names
+            .iter()
+            .filter(|name| barrier.members.get(*name).is_some_and(is_repairable))
+            .cloned()
+            .collect())
     }
 
     async fn pending_final(

@@ -164,6 +164,7 @@ impl BatchRelay {
             timeout,
             attempts_max: settings.attempts_max,
             attempts: Attempts::default(),
+            members: Box::default(),
             suspects: Default::default(),
             mode: Mode::Batch,
         };

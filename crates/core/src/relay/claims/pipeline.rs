@@ -16,6 +16,7 @@ use super::retry::concerns_target;
 use super::sequences::sequences;
 use super::stop::Stop;
 use super::turns::{Turns, is_heavy, turn_length};
+use crate::barrier::members::publishes::Verdict;
 use crate::message::Message;
 use crate::publisher::{PublishClass, PublishError, RunResult};
 use crate::relay::guard;
@@ -191,8 +192,21 @@ impl<'a> Pipeline<'a> {
             Some(target) => self.capacity[target].acquire(len).await,
             None => None,
         };
+        let verdict = self.delivery.check_members(rows, messages).await;
         let now = Instant::now();
         let time = self.begin(messages, target, now)?;
+
+        let unsent = match verdict {
+            Verdict::Publish => None,
+            _ if len > 1 => Some(RunResult::declined()),
+            Verdict::Skip => Some(RunResult::confirmed(1)),
+            Verdict::Postpone(error) => Some(RunResult::failed(0, error)),
+        };
+        if let Some(result) = unsent {
+            self.end(len, &rows[..result.confirmed], Duration::ZERO);
+            return Some(result);
+        }
+
         let result = match target.filter(|_| len > 1) {
             Some(target) => {
                 publish_run(&*self.delivery.routes.list()[target].publisher, messages, time).await

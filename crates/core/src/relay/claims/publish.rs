@@ -9,6 +9,7 @@ use rustc_hash::FxBuildHasher;
 use tokio::time::Instant;
 
 use super::attempts::{self, Attempts};
+use crate::barrier::members::publishes::{self, PublishCheck, may_be_member};
 use crate::error::{Error, ErrorKind};
 use crate::message::Message;
 use crate::publisher::PublishError;
@@ -40,6 +41,7 @@ pub(super) struct Delivery {
     pub(super) timeout: Duration,
     pub(super) attempts_max: Option<u32>,
     pub(super) attempts: Attempts,
+    pub(super) members: Box<PublishCheck>,
     /// By target, from its first failure on.
     pub(super) suspects: Mutex<HashMap<Option<usize>, Suspects<u64>>>,
 }
@@ -229,6 +231,23 @@ impl Delivery {
             return End::Quarantined { message, reason, error };
         }
         End::Failed { message, error, counts }
+    }
+
+    /// Whether the messages of the first rows may go to their target.
+    pub(super) async fn check_members(
+        &self,
+        rows: &[&ClaimedRow],
+        messages: &[Arc<Message>],
+    ) -> publishes::Verdict {
+        if messages.iter().any(|message| may_be_member(message) && !message.is_reserved())
+            && let Some(store) = self.store.member_store()
+        {
+            let seqs = Vec::from_iter(rows.iter().take(messages.len()).map(|row| row.seq));
+            let context =
+                publishes::Context { store, subscribers: None, is_strict: self.hold == Hold::All };
+            return Box::pin(self.members.verdict(&context, &seqs, messages)).await;
+        }
+        publishes::Verdict::Publish
     }
 
     pub(super) async fn publish(

@@ -84,6 +84,7 @@ impl Classifier {
             }
             Published::One { seq, result: Some(Err(error)) } => case.failed(*seq, error),
             Published::One { seq, result: None } => case.requeue(*seq, Answered::Yes),
+            Published::Skipped { seq } => case.skipped(*seq),
             Published::Run { seqs, result } => case.run_ended(seqs, result),
         }
     }
@@ -99,6 +100,13 @@ impl Case<'_> {
         self.parts.progress.confirmed(1);
         self.postponements.by_seq.remove(&seq);
         self.sink.confirmed(seq, self.started_at, self.now);
+    }
+
+    /// The row leaves the outbox as a published one does, but says nothing about its target's health.
+    fn skipped(&mut self, seq: i64) {
+        self.window.confirm(seq);
+        self.parts.progress.confirmed(1);
+        self.postponements.by_seq.remove(&seq);
     }
 
     fn run_ended(&mut self, seqs: &[i64], result: &RunResult) {

@@ -117,6 +117,11 @@ pub trait BatchStore: Send + Sync {
     /// The waiting commands that nest a batch, and were sent at about the same time as this delivery's message.
     async fn nests_near(&self, delivery: i64) -> Result<Vec<BatchCommand>>;
 
+    /// Like [`Self::nests_near`], for a message in the outbox.
+    async fn nests_near_message(&self, _seq: i64) -> Result<Vec<BatchCommand>> {
+        Ok(Vec::new())
+    }
+
     /// Reads only one barrier's [`BatchBarrier::expires_in`].
     async fn expires_in(&self, id: &str) -> Result<Option<Duration>>;
 
@@ -146,4 +151,15 @@ pub trait BatchStore: Send + Sync {
 
     /// Gives these barriers a whole new lifetime, which ends at the same instant for all.
     async fn renew(&self, ids: &BTreeSet<&str>) -> Result<()>;
+
+    /// Up to a thousand parents whose continuations have deliveries, and that expire `within` this time, as a child does.
+    async fn continuing_parents(&self, _within: Duration) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+
+    /// Gives their parents' expiry to up to a thousand children that would expire before those, and `within` this time.
+    /// Returns whether there were any.
+    async fn keep_children(&self, _within: Duration) -> Result<bool> {
+        Ok(false)
+    }
 }

@@ -12,6 +12,7 @@ use crate::console::widgets::{
     action, badge, empty, facts, field, name, or_dash, pager, table, time,
 };
 use crate::operations::display::grouped;
+use crate::operations::results::MemberResult;
 use crate::operations::why::MemberMessage;
 
 pub(super) async fn content(context: &Context) -> Result<Markup> {
@@ -152,14 +153,14 @@ async fn members(context: &Context, id: &BarrierId, barrier: &Status) -> Result<
     let can_exclude =
         context.is_operator() && which == Which::Pending && barrier.state == BarrierState::Open;
     let exclude = context.url("/confirm/exclude", &[("id", id.id()), ("tenant", id.tenant())]);
-    let rows = page.members.iter().map(|one| {
-        let url = with(&exclude, "member", one.member.as_bytes());
-        let own = || messages.iter().filter(|message| Some(&*message.id) == one.member.as_text());
-        let error = one.outcome.as_ref().and_then(Outcome::error).or_else(|| own().find_map(|message| message.last_error.as_deref()));
+    let rows = page.members.iter().map(|MemberResult { counted, late }| {
+        let url = with(&exclude, "member", counted.member.as_bytes());
+        let own = || messages.iter().filter(|message| Some(&*message.id) == counted.member.as_text());
+        let error = counted.outcome.as_ref().and_then(Outcome::error).or_else(|| own().find_map(|message| message.last_error.as_deref()));
         [
-            html! { (name(&one.member.to_string())) @for message in own() { (link(context, message)) } },
+            html! { (name(&counted.member.to_string())) @for message in own() { (link(context, message)) } @if let Some(late) = late { (late_outcome(late)) } },
             or_dash(error.map(name)),
-            or_dash(one.at.map(time)),
+            or_dash(counted.at.map(time)),
             html! { @if can_exclude { a.button href=(url) { "Exclude" } } },
         ]
     });
@@ -175,6 +176,15 @@ async fn members(context: &Context, id: &BarrierId, barrier: &Status) -> Result<
         (table(["Member", "Error", "Resolved", "Actions"], rows, empty(&format!("No {shown} members"), "")))
         (pager(context, "after", page.next_after.as_ref().map(MemberName::as_bytes)))
     })
+}
+
+fn late_outcome(late: &Outcome) -> Markup {
+    html! {
+        div {
+            @if late.is_ok() { "Late: ok" } @else { "Late: failed" }
+            @if let Some(error) = late.error() { ", " (name(error)) }
+        }
+    }
 }
 
 fn link(context: &Context, message: &MemberMessage) -> Markup {

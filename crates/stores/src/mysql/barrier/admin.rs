@@ -1,5 +1,6 @@
 //! Barriers on the store's own connections, one transaction per call.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -8,7 +9,7 @@ use sendoff_core::Result;
 use sendoff_core::barrier::plain::{self, Headers};
 use sendoff_core::barrier::{
     AckBatch, AckedBatch, Answer, BarrierAdmin, BarrierId, Change, Changed, Created, EVIDENCE_MAX,
-    InternalTask, MemberAnswer, Outcomes, Page, Plan, Status, Why,
+    InternalTask, MemberAnswer, MemberName, Outcome, Outcomes, Page, Plan, Status, Why,
 };
 use sendoff_core::store::delivery::BatchCommand;
 use sendoff_core::time::Timestamp;
@@ -65,6 +66,14 @@ impl BarrierAdmin for MySqlStore {
 
     async fn barrier_outcomes(&self, page: &Page) -> Result<Option<Outcomes>> {
         Ledger::reading(&mut self.admin.get(READING).await?).outcomes(page).await
+    }
+
+    async fn barrier_late_outcomes(
+        &self,
+        id: &BarrierId,
+        members: &[MemberName],
+    ) -> Result<BTreeMap<MemberName, Outcome>> {
+        self.deliveries.late_outcomes(id, members).await
     }
 
     async fn barrier_why(&self, id: &BarrierId) -> Result<Option<Why>> {
@@ -131,11 +140,17 @@ impl CommandStore for MySqlStore {
         or_busy(done.await)
     }
 
-    async fn keep_final(&self, acks: AckBatch) -> Result<Answer<()>> {
-        let done = self.write_barrier("changing a barrier", &acks, |ledger, acks| {
-            Box::pin(plain::keep_final(ledger, acks))
+    async fn report(&self, command: &BatchCommand, acks: &AckBatch) -> Result<Answer<()>> {
+        let input = (command, acks);
+        let done = self.write_barrier("changing a barrier", &input, |ledger, (command, acks)| {
+            Box::pin(plain::report(ledger, command, acks))
         });
-        or_busy(done.await)
+
+        let answer = or_busy(done.await)?;
+        if let Ok(acked) = &answer {
+            self.record_evidence(acks, &acked.answers).await;
+        }
+        Ok(answer.map(drop))
     }
 
     async fn commands(&self, parameters: [Value; 5]) -> Result<Vec<Fields>> {

@@ -234,6 +234,34 @@ impl<E: Executor> Members for Ledger<'_, E> {
         Ok(())
     }
 
+    async fn set_last_failure(
+        &mut self,
+        no: i64,
+        names: &[MemberName],
+        outcome: &str,
+    ) -> Result<(), E::Error> {
+        for names in names.chunks(STATEMENT_ROWS_MAX) {
+            let mut values = vec![Value::text(outcome), Value::Integer(no)];
+            values.extend(names.iter().map(Value::name));
+            execute(self.executor, &sql::set_last_failure(names.len()), values).await?;
+        }
+        Ok(())
+    }
+
+    async fn repairable(
+        &mut self,
+        no: i64,
+        names: &[MemberName],
+    ) -> Result<Vec<MemberName>, E::Error> {
+        let mut rows = Vec::new();
+        for names in names.chunks(STATEMENT_ROWS_MAX) {
+            let mut values = vec![Value::Integer(no)];
+            values.extend(names.iter().map(Value::name));
+            rows.extend(query(self.executor, &sql::repairable(names.len()), values).await?);
+        }
+        rows.iter_mut().map(Fields::name).collect::<Result<_>>().map_err(E::wrap)
+    }
+
     async fn pending_final(
         &mut self,
         no: i64,

@@ -175,6 +175,23 @@ pub(in crate::mysql) fn set_final(count: usize) -> String {
     )
 }
 
+pub(in crate::mysql) fn set_last_failure(count: usize) -> String {
+    format!(
+        "UPDATE sendoff_barrier_member FORCE INDEX (PRIMARY) SET last_failure = ?
+          WHERE barrier = ? AND name IN ({})",
+        repeated("?", count)
+    )
+}
+
+pub(in crate::mysql) fn repairable(count: usize) -> String {
+    format!(
+        "SELECT name FROM sendoff_barrier_member FORCE INDEX (PRIMARY)
+          WHERE barrier = ? AND name IN ({}) AND state = {FAILED} AND channel = 'worker'
+            AND final_outcome IS NULL FOR UPDATE",
+        repeated("?", count)
+    )
+}
+
 pub(in crate::mysql) const PENDING_FINAL: &str =
     "SELECT name, final_outcome FROM sendoff_barrier_member FORCE INDEX (PRIMARY)
       WHERE barrier = ? AND name > ? AND state = ? AND final_outcome IS NOT NULL ORDER BY name LIMIT 1000 FOR UPDATE";

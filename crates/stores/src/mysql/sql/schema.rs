@@ -21,7 +21,11 @@ pub(in crate::mysql) const MIGRATIONS: &[&str] = &[
         "\n",
         include_str!("../migrations/0010_schedules.sql")
     ),
-    include_str!("../migrations/0011_schedules.sql"),
+    concat!(
+        include_str!("../migrations/0011_schedules.sql"),
+        "\n",
+        include_str!("../migrations/0011_batches.sql")
+    ),
 ];
 
 pub(in crate::mysql) const VERSION_TABLE: &str =

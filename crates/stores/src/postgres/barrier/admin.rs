@@ -1,9 +1,12 @@
 //! Barrier operations on the admin pool, for callers without a transaction.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
 use sendoff_core::barrier::{
     AckBatch, AckedBatch, Answer, BarrierAdmin, BarrierId, Change, Changed, Created, InternalTask,
-    MemberAnswer, Outcomes, Page, Plan, Refusal, RefusalCode, Status, TaskKind, Why,
+    MemberAnswer, MemberName, Outcome, Outcomes, Page, Plan, Refusal, RefusalCode, Status,
+    TaskKind, Why,
 };
 use sendoff_core::store::delivery::BatchCommand;
 use sendoff_core::{ErrorKind, Result};
@@ -72,6 +75,14 @@ impl BarrierAdmin for PostgresStore {
 
     async fn barrier_outcomes(&self, page: &Page) -> Result<Option<Outcomes>> {
         read::outcomes(&mut self.executor("reading a barrier's outcomes"), page).await
+    }
+
+    async fn barrier_late_outcomes(
+        &self,
+        id: &BarrierId,
+        members: &[MemberName],
+    ) -> Result<BTreeMap<MemberName, Outcome>> {
+        read::late_outcomes(&mut self.executor("reading a barrier's outcomes"), id, members).await
     }
 
     async fn barrier_why(&self, id: &BarrierId) -> Result<Option<Why>> {

@@ -1,5 +1,7 @@
 //! Reads barrier status and outcomes.
 
+use std::collections::BTreeMap;
+
 use sendoff_core::barrier::{
     BarrierId, BarrierState, Evidence, EvidenceKind, Json, MemberName, MemberOutcome, OnDeadline,
     Outcome, Outcomes, Page, Parent, Reason, Status, Which, Why,
@@ -128,6 +130,20 @@ pub(super) async fn outcomes<A: Executor>(
         let next_after = members.last().filter(|_| full).map(|last| last.member.clone());
         Outcomes { members, next_after }
     }))
+}
+
+pub(super) async fn late_outcomes<A: Executor>(
+    executor: &mut A,
+    id: &BarrierId,
+    members: &[MemberName],
+) -> Result<BTreeMap<MemberName, Outcome>, A::Error> {
+    let names = Param::Names(members.iter().map(MemberName::as_bytes).collect());
+    let outcomes: Vec<Option<String>> = executor.ask(call(sql::BARRIER_LATE, id, [names])).await?;
+
+    let late = members.iter().zip(outcomes);
+    Ok(late
+        .filter_map(|(name, outcome)| Some((name.clone(), Outcome::decode(&outcome?))))
+        .collect())
 }
 
 #[derive(Debug, Deserialize)]

@@ -22,6 +22,8 @@ pub(in crate::postgres) const BARRIER_REOPEN: &str = "SELECT sendoff.barrier_reo
 pub(in crate::postgres) const BARRIER_STATE: &str = "SELECT sendoff.barrier_state($1, $2)";
 pub(in crate::postgres) const BARRIER_PAGE: &str =
     "SELECT sendoff.barrier_page($1, $2, $3, $4, $5)";
+pub(in crate::postgres) const BARRIER_LATE: &str = "SELECT coalesce(json_agg(sendoff.barrier_late($2, u.name, $1)::text ORDER BY u.n), '[]')::text \
+       FROM unnest($3::bytea[]) WITH ORDINALITY AS u (name, n)";
 pub(in crate::postgres) const BARRIER_LIST: &str = "SELECT sendoff.barrier_list($1, $2, $3)";
 pub(in crate::postgres) const BARRIER_REASONS: &str = "SELECT sendoff.barrier_reasons($1, $2)";
 pub(in crate::postgres) const BARRIER_NAMES: &str = "SELECT json_agg(encode(n, 'hex'))::text \

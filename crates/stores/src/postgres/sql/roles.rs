@@ -151,7 +151,7 @@ GRANT SELECT (tenant, id, gone, incarnation, epoch, probe) ON sendoff.barrier TO
             "
     'barrier_create', 'barrier_insert', 'barrier_change', 'barrier_grow', 'barrier_seal',
     'barrier_cancel', 'barrier_reopen', 'barrier_results', 'barrier_state', 'barrier_list',
-    'barrier_page', 'barrier_reasons', 'barrier_abort', 'barrier_answered_by',",
+    'barrier_page', 'barrier_late', 'barrier_reasons', 'barrier_abort', 'barrier_answered_by',",
             acking!()
         )
     )

@@ -324,6 +324,10 @@ impl OutboxStore for WalStore {
         self.outbox().tend(request).await
     }
 
+    fn member_store(&self) -> Option<Arc<dyn DeliveryStore>> {
+        self.outbox().member_store()
+    }
+
     async fn attend(&self, message: &Message) -> Result<(), PublishError> {
         self.outbox().attend(message).await
     }

@@ -22,8 +22,12 @@ pub(crate) trait CommandStore: BarrierAdmin {
     /// Commits [`sendoff_core::barrier::plain::extend`].
     fn extend(&self, command: &BatchCommand) -> impl Future<Output = Result<Answer<()>>> + Send;
 
-    /// Commits [`sendoff_core::barrier::plain::keep_final`].
-    fn keep_final(&self, acks: AckBatch) -> impl Future<Output = Result<Answer<()>>> + Send;
+    /// Commits [`sendoff_core::barrier::plain::report`].
+    fn report(
+        &self,
+        command: &BatchCommand,
+        acks: &AckBatch,
+    ) -> impl Future<Output = Result<Answer<()>>> + Send;
 
     /// Returns the seq, topic and body of rows that are neither quarantined nor delayed, in order.
     /// The parameters are the key, a topic prefix, the seq to start after, the latest creation time
@@ -87,11 +91,7 @@ pub(super) async fn apply_batch(
         let (results, done) = store.members().results(command).await?;
         let children = store.members().children(command).await?;
         let acks = command.acks(results, &children)?;
-        let acked = store.ack_members(&acks).await?;
-        let answer = match command.final_acks(acks, &acked) {
-            Some(acks) => store.keep_final(acks).await?,
-            None => acked.map(drop),
-        };
+        let answer = store.report(command, &acks).await?;
         if command.is_final() && !is_busy(&answer) {
             store.members().forget_results(&command.batch, done).await?;
         }

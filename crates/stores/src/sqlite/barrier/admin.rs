@@ -1,10 +1,13 @@
 //! The barrier admin API, for callers without a transaction. It runs on the store's threads.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
 use sendoff_core::Result;
 use sendoff_core::barrier::{
     AckBatch, AckedBatch, Answer, BarrierAdmin, BarrierId, Change, Changed, Created, EVIDENCE_MAX,
-    Evidence, InternalTask, MemberAnswer, Outcomes, Page, Plan, Status, Why, plain,
+    Evidence, InternalTask, MemberAnswer, MemberName, Outcome, Outcomes, Page, Plan, Status, Why,
+    plain,
 };
 use sendoff_core::store::delivery::BatchCommand;
 use sendoff_core::time::Timestamp;
@@ -66,6 +69,14 @@ impl BarrierAdmin for SqliteStore {
         self.read_barrier(move |admin| now(read::outcomes(admin, &page))).await
     }
 
+    async fn barrier_late_outcomes(
+        &self,
+        id: &BarrierId,
+        members: &[MemberName],
+    ) -> Result<BTreeMap<MemberName, Outcome>> {
+        self.deliveries.late_outcomes(id, members).await
+    }
+
     async fn barrier_why(&self, id: &BarrierId) -> Result<Option<Why>> {
         let id = id.clone();
         self.read_barrier(move |admin| {
@@ -122,9 +133,17 @@ impl CommandStore for SqliteStore {
         or_busy(done.await)
     }
 
-    async fn keep_final(&self, acks: AckBatch) -> Result<Answer<()>> {
-        let done = self.write_barrier(CHANGING, move |admin| now(plain::keep_final(admin, &acks)));
-        or_busy(done.await)
+    async fn report(&self, command: &BatchCommand, acks: &AckBatch) -> Result<Answer<()>> {
+        let command = command.clone();
+        let own = acks.clone();
+        let done =
+            self.write_barrier(CHANGING, move |admin| now(plain::report(admin, &command, &own)));
+
+        let answer = or_busy(done.await)?;
+        if let Ok(acked) = &answer {
+            self.record_evidence(acks, &acked.answers).await;
+        }
+        Ok(answer.map(drop))
     }
 
     async fn commands(&self, parameters: [Value; 5]) -> Result<Vec<Fields>> {

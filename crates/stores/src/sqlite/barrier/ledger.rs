@@ -341,6 +341,27 @@ impl<S: Statements> Members for Ledger<S> {
         self.0.execute(on::SET_FINAL, values).await.map(drop)
     }
 
+    async fn set_last_failure(
+        &mut self,
+        no: i64,
+        names: &[MemberName],
+        outcome: &str,
+    ) -> Result<(), S::Error> {
+        let values =
+            vec![Value::text(outcome), Value::Integer(no), Value::Text(hex_list(names.iter()))];
+        self.0.execute(on::SET_LAST_FAILURE, values).await.map(drop)
+    }
+
+    async fn repairable(
+        &mut self,
+        no: i64,
+        names: &[MemberName],
+    ) -> Result<Vec<MemberName>, S::Error> {
+        let values = vec![Value::Integer(no), Value::Text(hex_list(names.iter()))];
+        let rows = self.query(on::REPAIRABLE, values).await?.into_iter();
+        rows.map(|mut row| row.name()).collect::<Result<_>>().map_err(S::unexpected)
+    }
+
     async fn pending_final(
         &mut self,
         no: i64,

@@ -93,6 +93,14 @@ pub(in crate::sqlite) const IS_BATCH: &str =
 pub(in crate::sqlite) const SET_FINAL: &str = "UPDATE sendoff_barrier_member SET final_outcome = ?1
     WHERE barrier = ?2 AND name IN (SELECT unhex(value) FROM json_each(?3)) AND final_outcome IS NULL";
 
+pub(in crate::sqlite) const SET_LAST_FAILURE: &str =
+    "UPDATE sendoff_barrier_member SET last_failure = ?1
+    WHERE barrier = ?2 AND name IN (SELECT unhex(value) FROM json_each(?3))";
+
+pub(in crate::sqlite) const REPAIRABLE: &str = "SELECT name FROM sendoff_barrier_member
+    WHERE barrier = ?1 AND name IN (SELECT unhex(value) FROM json_each(?2))
+      AND ok = 0 AND channel = 'worker' AND final_outcome IS NULL";
+
 pub(in crate::sqlite) const PENDING_FINAL: &str =
     "SELECT name, final_outcome FROM sendoff_barrier_member INDEXED BY sendoff_barrier_member_pending
     WHERE barrier = ?1 AND name > ?2 AND resolved_at IS NULL AND NOT missing AND final_outcome IS NOT NULL

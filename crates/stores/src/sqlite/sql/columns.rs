@@ -1,7 +1,7 @@
 //! Columns that schema versions add to existing tables.
 
 /// The version, an existence check and the `ALTER TABLE`. They run before that version's migration.
-pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 15] = [
+pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 16] = [
     (
         3,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox') WHERE name = 'holds')",
@@ -77,5 +77,10 @@ pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 15] = [
         11,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_schedule') WHERE name = 'last_error')",
         "ALTER TABLE sendoff_outbox_schedule ADD COLUMN last_error TEXT",
+    ),
+    (
+        11,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_barrier_member') WHERE name = 'last_failure')",
+        "ALTER TABLE sendoff_barrier_member ADD COLUMN last_failure TEXT",
     ),
 ];

@@ -27,6 +27,7 @@ use crate::message::Message;
 use crate::outbox::Wake;
 use crate::publisher::{PublishError, Publisher};
 use crate::relay::gate::Gate;
+use crate::relay::members::warn_unresolved;
 use crate::relay::once::{self, Once, OnceEnd};
 use crate::relay::policy::{Hold, PolicyChange, timeout_for};
 use crate::relay::receive::{NEVER, NoHandler, handled_by};
@@ -248,6 +249,7 @@ impl Parts {
             timeout: self.settings.publish_timeout,
             attempts_max: self.settings.attempts_max,
             attempts: Attempts::default(),
+            members: Box::default(),
             suspects: Default::default(),
         };
         let pacing = match self.hold {
@@ -330,6 +332,10 @@ impl RowLockBuilder {
     /// # Errors
     /// [`crate::ErrorKind::Invalid`] names the setting that is out of range.
     pub fn build(mut self) -> Result<RowLockRelay> {
+        if self.0.routes.resolves_members {
+            warn_unresolved("it needs a relay with lanes");
+        }
+
         self.0.settings.check()?;
         if self.0.hold == Hold::None {
             refuse("with row locks, hold must be `all` or `key`")?;

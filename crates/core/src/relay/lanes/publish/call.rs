@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::hand_over;
 use super::trace::PublishSpan;
+use crate::barrier::members::publishes::{Verdict, may_be_member};
 use crate::message::Message;
 use crate::publisher::{PublishClass, PublishError, Publisher, QueueDelay, RunResult};
 use crate::relay::lanes::term::Term;
@@ -25,6 +27,10 @@ pub(crate) enum Published {
     One {
         seq: i64,
         result: Option<Result<(), PublishError>>,
+    },
+    /// A cancelled batch's member, which was not sent.
+    Skipped {
+        seq: i64,
     },
     Run {
         seqs: Vec<i64>,
@@ -53,14 +59,14 @@ impl Finished {
 
     pub(super) fn seqs(&self) -> &[i64] {
         match &self.published {
-            Published::One { seq, .. } => std::slice::from_ref(seq),
+            Published::One { seq, .. } | Published::Skipped { seq } => std::slice::from_ref(seq),
             Published::Run { seqs, .. } => seqs,
         }
     }
 
     pub(crate) fn unconfirmed(&self) -> &[i64] {
         match &self.published {
-            Published::One { result: Some(Ok(())), .. } => &[],
+            Published::One { result: Some(Ok(())), .. } | Published::Skipped { .. } => &[],
             Published::One { .. } => self.seqs(),
             Published::Run { seqs, result } => &seqs[result.confirmed..],
         }
@@ -69,6 +75,7 @@ impl Finished {
     fn error(&self) -> Option<&PublishError> {
         match &self.published {
             Published::One { result, .. } => result.as_ref()?.as_ref().err(),
+            Published::Skipped { .. } => None,
             Published::Run { result, .. } => result.error.as_ref(),
         }
     }
@@ -93,8 +100,29 @@ impl Call {
         span: PublishSpan,
     ) -> Finished {
         let target = parts.routes.list().get(self.sink).map(|target| &target.publisher);
+        if target.is_some() {
+            match parts.check_members(&[seq], std::slice::from_ref(&message)).await {
+                Verdict::Publish => {}
+                Verdict::Skip => {
+                    span.end(None);
+                    return self.finish(Published::Skipped { seq });
+                }
+                Verdict::Postpone(error) => {
+                    span.end(None);
+                    return self.finish(Published::One { seq, result: Some(Err(error)) });
+                }
+            }
+        }
+
+        let mut was_sent = true;
         let publish = guard::publish(async {
             match target {
+                Some(publisher) if may_be_member(&message) => {
+                    let result =
+                        Box::pin(hand_over::publish(&**publisher, &message, &self.term)).await;
+                    was_sent = result.is_some();
+                    result.unwrap_or(Ok(()))
+                }
                 Some(publisher) => publisher.publish(&message).await,
                 None if message.is_reserved() => {
                     Box::pin(parts.subscribers.run_task(
@@ -108,7 +136,9 @@ impl Call {
                 None => Ok(()),
             }
         });
-        let result = self.bounded(publish).await.map(|ended| ended?);
+        let ended = self.bounded(publish).await;
+
+        let result = if was_sent { ended.map(|ended| ended?) } else { None };
         span.end(result.as_ref());
         self.finish(Published::One { seq, result })
     }
@@ -116,19 +146,26 @@ impl Call {
     /// Publishes an ordered run.
     pub(super) fn run<R: Iterator<Item = (i64, Arc<Message>)>>(
         self,
+        parts: Arc<Parts>,
         publisher: &Arc<dyn Publisher>,
         rows: R,
     ) -> impl Future<Output = Finished> + use<R> {
         let traced =
             rows.map(|(seq, message)| (seq, PublishSpan::begin(message, publisher.address())));
-        let (seqs, (messages, spans)): (_, (Vec<_>, Vec<_>)) = traced.unzip();
+        let (seqs, (messages, spans)): (Vec<_>, (Vec<_>, Vec<_>)) = traced.unzip();
         let publisher = Arc::clone(publisher);
         async move {
-            let result =
-                match self.bounded(publish_run(&*publisher, &messages, Duration::MAX)).await {
-                    Some(ended) => ended.unwrap_or_else(|error| RunResult::failed(0, error)),
-                    None => RunResult::declined(),
-                };
+            let ended = match parts.check_members(&seqs, &messages).await {
+                Verdict::Publish => {
+                    self.bounded(publish_run(&*publisher, &messages, Duration::MAX)).await
+                }
+                Verdict::Skip | Verdict::Postpone(_) => None,
+            };
+            let result = match ended {
+                Some(ended) => ended.unwrap_or_else(|error| RunResult::failed(0, error)),
+                None => RunResult::declined(),
+            };
+
             let failure = result.error.clone().map(Err);
             for (index, span) in spans.into_iter().enumerate() {
                 span.end(if index < result.confirmed { Some(&Ok(())) } else { failure.as_ref() });

@@ -3,6 +3,7 @@
 
 mod busy;
 mod call;
+mod hand_over;
 mod in_flight;
 mod trace;
 mod turns;
@@ -27,6 +28,7 @@ use super::sink::Sink;
 use super::sink::breaker::Allows;
 use super::tables::Tables;
 use super::term::Term;
+use crate::barrier::members::publishes::may_be_member;
 use crate::message::Message;
 use crate::publisher::{PublishBatch, PublishError, QueueDelay};
 use crate::relay::limit::Limit;
@@ -140,13 +142,16 @@ impl Publishing {
                 self.parts.progress.begun(len as u64);
                 let rows =
                     std::iter::once((seq, message)).chain(window.begin_followers(seq, len - 1));
-                self.calls.extend(sink.publisher().map(|to| call.clone().run(to, rows).boxed()));
+                let parts = Arc::clone(&self.parts);
+                self.calls
+                    .extend(sink.publisher().map(|to| call.clone().run(parts, to, rows).boxed()));
             } else {
                 self.parts.progress.begun(1);
                 let (message, span) = PublishSpan::begin(message, sink.address());
                 // Batched deadlines must not decrease, so a topic with its own timeout goes singly.
+                // So does a member, which first waits for the check of its barrier.
                 let own = sink.timeout_of(message.topic());
-                if own == timeout {
+                if own == timeout && !may_be_member(&message) {
                     let term = term.clone();
                     let pending = Pending {
                         sink: index,

@@ -14,7 +14,6 @@ use super::config::STORE_BACKOFF;
 use super::order::{Decided, Entry, Rewind, Window};
 use super::tables::Tables;
 use super::watermark::Lanes;
-use crate::barrier::members::undelivered;
 use crate::error::{Error, ErrorKind, Result, Retry};
 use crate::relay::Parts;
 use crate::relay::limit::{Limit, STORE_BUDGET};
@@ -299,10 +298,8 @@ async fn write(parts: Arc<Parts>, mut batch: Vec<Decided>, lock_wait: Duration) 
     let (results, reports): (Vec<_>, Vec<_>) =
         batch.into_iter().map(|one| (one.result, one.report)).unzip();
     let settle = async {
-        if parts.routes.resolves_members
-            && let Some(store) = parts.subscribers.store(&*parts.store)
-        {
-            Box::pin(undelivered::published(&*store, &results)).await?;
+        if parts.routes.resolves_members {
+            Box::pin(parts.resolve_members(&results)).await?;
         }
         parts.store.try_settle(&parts.id, &results, lock_wait).await
     };

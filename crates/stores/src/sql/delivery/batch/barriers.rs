@@ -115,9 +115,14 @@ pub(super) fn to_time_left(row: &mut Fields) -> Option<Duration> {
     integer(row).map(|micros| Duration::from_micros(micros.try_into().unwrap_or(0)))
 }
 
+/// Whether the member `m` has succeeded.
+pub(super) fn has_succeeded(sql: &Sql) -> &'static str {
+    if sql.dialect == Dialect::MySql { "m.state = -1" } else { "m.ok" }
+}
+
 /// Returns 1 or 0 for each member in order, and null if it is not listed.
 pub(super) fn have_succeeded(sql: &Sql, members: &[&BatchMember]) -> String {
-    let is_ok = if sql.dialect == Dialect::MySql { "m.state = -1" } else { "m.ok" };
+    let is_ok = has_succeeded(sql);
     format!(
         "SELECT {} FROM (SELECT v.n, v.id, {} AS no FROM {} {}) w ORDER BY w.n",
         member_value(sql, &format!("CASE WHEN {is_ok} THEN 1 ELSE 0 END"), "w.no", "w.id"),
@@ -140,8 +145,8 @@ pub(super) fn growing(sql: &Sql, ids: &BTreeSet<&str>) -> String {
     )
 }
 
-/// Returns each id and state.
-pub(super) fn expiring(sql: &Sql, within: Duration) -> String {
+/// The text after `FROM` that reads the batches `b` that expire within this time. Further conditions may follow it.
+pub(super) fn by_expiry(sql: &Sql, within: Duration) -> String {
     let (within, now) = (sql.micros(within), sql.now());
     let rows = match sql.dialect {
         Dialect::Postgres => format!(
@@ -153,8 +158,14 @@ pub(super) fn expiring(sql: &Sql, within: Duration) -> String {
             "INDEXED BY sendoff_barrier_end WHERE NOT b.gone AND b.expires_at <= {now} + {within}"
         ),
     };
+    format!("sendoff_barrier b {rows} AND octet_length(b.tenant) = 0")
+}
+
+/// Returns each id and state.
+pub(super) fn expiring(sql: &Sql, within: Duration) -> String {
     format!(
-        "SELECT b.id, b.state FROM sendoff_barrier b {rows} AND octet_length(b.tenant) = 0 AND {IS_UNFINISHED} ORDER BY b.expires_at LIMIT 100"
+        "SELECT b.id, b.state FROM {} AND {IS_UNFINISHED} ORDER BY b.expires_at LIMIT 100",
+        by_expiry(sql, within)
     )
 }
 

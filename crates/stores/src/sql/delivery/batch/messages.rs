@@ -157,18 +157,29 @@ pub(super) fn to_unhandled(rows: Vec<Fields>) -> (Timestamp, Vec<Unhandled>) {
     (now, all)
 }
 
-/// Returns each key and body. A transaction's rows are close together, so a range of seqs needs no further index.
-pub(super) fn nests_near(sql: &Sql, delivery: i64) -> String {
-    let own = format!(
+/// A subquery for the seq of a delivery's message.
+pub(super) fn seq_of(sql: &Sql, delivery: i64) -> String {
+    format!(
         "(SELECT d.message_seq FROM {} WHERE d.seq = {})",
         sql.deliveries("d", "seq"),
         sql.integer(delivery)
-    );
+    )
+}
+
+/// Returns each key and body. A transaction's rows are close together, so a range of seqs needs no further index.
+pub(super) fn nests_near(sql: &Sql, seq: &str) -> String {
     format!(
-        "SELECT o.`key`, o.body FROM {} WHERE o.seq BETWEEN {own} - 1000 AND {own} + 200 AND o.topic = {} AND o.quarantined_at IS NULL",
+        "SELECT o.`key`, o.body FROM {} WHERE o.seq BETWEEN {seq} - 1000 AND {seq} + 200 AND o.topic = {} AND o.quarantined_at IS NULL",
         fan_out::outbox(sql),
         sql.text(BatchAction::Nest.topic()),
     )
+}
+
+pub(super) fn to_nests(rows: Vec<Fields>) -> Vec<BatchCommand> {
+    let parse = |mut row: Fields| {
+        BatchCommand::parse(BatchAction::Nest, Some(&text(&mut row)), &row.maybe_bytes()?).ok()
+    };
+    rows.into_iter().filter_map(parse).collect()
 }
 
 /// Returns each age and state.

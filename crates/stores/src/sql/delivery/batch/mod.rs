@@ -1,6 +1,9 @@
 //! The [`BatchStore`] of all three databases.
 
 mod barriers;
+mod children;
+#[cfg(any(feature = "mysql", feature = "sqlite"))]
+mod late;
 mod messages;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,12 +11,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff_core::store::delivery::{
-    BatchAction, BatchBarrier, BatchCommand, BatchMember, BatchStore, Membership, PendingMembers,
-    Unhandled,
+    BatchBarrier, BatchCommand, BatchMember, BatchStore, Membership, PendingMembers, Unhandled,
 };
 use sendoff_core::time::Timestamp;
 use sendoff_core::{Error, ErrorKind, Result};
 
+use super::dialect::Param;
 use super::read::{integer, number, text};
 use super::{Deliveries, Purpose, report};
 
@@ -55,13 +58,15 @@ impl BatchStore for Deliveries {
     }
 
     async fn nests_near(&self, delivery: i64) -> Result<Vec<BatchCommand>> {
-        let mut rows = self.query(Purpose::Work, |sql| messages::nests_near(sql, delivery)).await?;
-        Ok(rows
-            .iter_mut()
-            .filter_map(|row| {
-                BatchCommand::parse(BatchAction::Nest, Some(&text(row)), &row.maybe_bytes()?).ok()
-            })
-            .collect())
+        self.query(Purpose::Work, |sql| messages::nests_near(sql, &messages::seq_of(sql, delivery)))
+            .await
+            .map(messages::to_nests)
+    }
+
+    async fn nests_near_message(&self, seq: i64) -> Result<Vec<BatchCommand>> {
+        self.query(Purpose::Work, |sql| messages::nests_near(sql, &sql.integer(seq)))
+            .await
+            .map(messages::to_nests)
     }
 
     async fn expires_in(&self, id: &str) -> Result<Option<Duration>> {
@@ -121,6 +126,23 @@ impl BatchStore for Deliveries {
     async fn renew(&self, ids: &BTreeSet<&str>) -> Result<()> {
         let renew = self.dialect.statement(|sql| barriers::renew(sql, ids));
         self.write(Purpose::Chore, vec![renew]).await.map(drop)
+    }
+
+    async fn continuing_parents(&self, within: Duration) -> Result<Vec<String>> {
+        let rows = self.query(Purpose::Work, |sql| children::continuing_parents(sql, within)).await;
+        Ok(rows.or_else(none_if_denied)?.iter_mut().map(text).collect())
+    }
+
+    async fn keep_children(&self, within: Duration) -> Result<bool> {
+        let rows = self.query(Purpose::Work, |sql| children::outlived(sql, within)).await;
+        let mut rows = rows.or_else(none_if_denied)?;
+        if rows.is_empty() {
+            return Ok(false);
+        }
+
+        let numbers = Param::integers(rows.iter_mut().map(integer));
+        let keep = self.dialect.statement(|sql| children::expire_with_parent(sql, numbers));
+        self.write(Purpose::Chore, vec![keep]).await.map(|_| true)
     }
 }
 

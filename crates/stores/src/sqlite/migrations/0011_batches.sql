@@ -1,0 +1,2 @@
+-- Version 11 adds this column before this runs:
+--   sendoff_barrier_member.last_failure: The latest failure of a member's message that may run again, whether or not the barrier counts it.
