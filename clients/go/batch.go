@@ -39,28 +39,73 @@ func (b Barrier[Tx]) Add(ctx context.Context, tx Tx, messages []Message) ([]stri
 // AddOnce is Add, but leaves out each message whose id is in use. It returns the ids of the others.
 func (b Barrier[Tx]) AddOnce(ctx context.Context, tx Tx, messages []Message) (ids []string, err error) {
 	members, _, err := b.members(ctx, messages)
-	if err == nil {
+	members, ids = withoutRepeats(members)
+	if err = cmp.Or(err, checkMembers(ids)); err == nil {
 		// On PostgreSQL, a missing batch is refused before a message is written.
 		err = b.extend(ctx, tx, "add", nil)
 	}
 	if err != nil {
 		return nil, err
 	}
+
+	db := b.client.driver.Executor(tx)
+	if err := b.sortForInsert(ctx, db, members); err != nil {
+		return nil, err
+	}
+
 	ctx, end := b.client.traceSend(ctx, members)
 	defer func() { end(err) }()
+	sent := map[string]bool{}
 	for _, member := range members {
-		if sent, err := b.client.insertOnce(ctx, b.client.driver.Executor(tx), member); err != nil {
+		if sent[member.ID], err = b.client.insertOnce(ctx, db, member); err != nil {
 			return nil, err
-		} else if sent {
-			ids = append(ids, member.ID)
 		}
+	}
+
+	if ids = slices.DeleteFunc(ids, func(id string) bool { return !sent[id] }); len(ids) == 0 {
+		return nil, nil
 	}
 	return ids, b.extend(ctx, tx, "add", ids)
 }
 
+// withoutRepeats keeps the first message of each id.
+func withoutRepeats(messages []Message) (kept []Message, ids []string) {
+	seen := map[string]bool{}
+	for _, message := range messages {
+		if !seen[message.ID] {
+			seen[message.ID] = true
+			kept = append(kept, message)
+			ids = append(ids, message.ID)
+		}
+	}
+	return kept, ids
+}
+
+// Two calls would deadlock if they inserted the same ids in different orders.
+// The messages of one key must keep their order, so on PostgreSQL calls with such messages take turns.
+func (b Barrier[Tx]) sortForInsert(ctx context.Context, db driver.Executor, members []Message) error {
+	slices.SortStableFunc(members, func(left, right Message) int {
+		if left.Key == "" && right.Key == "" {
+			return cmp.Compare(left.ID, right.ID)
+		}
+		return cmp.Compare(left.Key, right.Key)
+	})
+	if b.client.dialect != driver.Postgres {
+		return nil
+	}
+
+	for i := 1; i < len(members); i++ {
+		if members[i].Key != "" && members[i].Key == members[i-1].Key {
+			_, err := db.Exec(ctx, `SELECT 1 FROM pg_advisory_xact_lock(hashtextextended($1::text, 0))`, batchHeader+":"+b.id)
+			return err
+		}
+	}
+	return nil
+}
+
 func (b Barrier[Tx]) members(ctx context.Context, messages []Message) ([]Message, []string, error) {
 	members, ids, err := b.client.buildAll(ctx, messages)
-	if err = cmp.Or(err, b.checkID(), checkMembers(ids)); err != nil {
+	if err = cmp.Or(err, b.checkID()); err != nil {
 		return nil, nil, err
 	}
 	for _, member := range members {
@@ -71,7 +116,7 @@ func (b Barrier[Tx]) members(ctx context.Context, messages []Message) ([]Message
 
 func (b Barrier[Tx]) sendMembers(ctx context.Context, tx Tx, messages []Message, enrol func(ids []string) error) ([]string, error) {
 	members, ids, err := b.members(ctx, messages)
-	if err != nil {
+	if err = cmp.Or(err, checkMembers(ids)); err != nil {
 		return nil, err
 	}
 	// MySQL and SQLite undo only the statement that failed, so the caller could commit a part of a batch.

@@ -79,3 +79,46 @@ func (b Barrier[Tx]) Results(ctx context.Context, tx Tx) ([]Result, error) {
 	}
 	return results, err
 }
+
+// LateResults returns how a batch's messages last ended, for the members whose Results do not show that.
+// Those ended after the batch did, as after a cancellation or a deadline.
+func (b Barrier[Tx]) LateResults(ctx context.Context, tx Tx) ([]Result, error) {
+	if _, err := b.Status(ctx, tx); err != nil {
+		return nil, err
+	}
+
+	const late = `SELECT name, NULLIF(coalesce(final_outcome, last_failure), outcome) FROM sendoff_barrier_member`
+	rows, err := b.client.driver.Executor(tx).Query(ctx, [...]string{
+		driver.Postgres: `SELECT member_bytes, ` + b.client.prefix + `barrier_late($1::text, member_bytes)::text
+			FROM ` + b.client.prefix + `barrier_results(id => $1::text) WHERE status <> 'ok'`,
+		driver.MySQL: late + ` WHERE barrier = (SELECT MAX(no) FROM sendoff_barrier WHERE tenant = '' AND id = ?)
+			AND state <> -1 ORDER BY name`,
+		driver.SQLite: late + ` WHERE barrier = (SELECT no FROM sendoff_barrier WHERE tenant = '' AND id = ? AND NOT gone)
+			AND ok IS NOT 1 ORDER BY name`,
+	}[b.client.dialect], b.id)
+	if err != nil {
+		return nil, err
+	}
+
+	var results []Result
+	for _, row := range rows {
+		if row[1] == "" {
+			continue
+		}
+		outcome := struct {
+			OK     bool
+			Error  string
+			Result json.RawMessage
+		}{Result: json.RawMessage("null")}
+		if err := json.Unmarshal([]byte(row[1]), &outcome); err != nil {
+			return nil, err
+		}
+
+		result := Result{Member: row[0], Status: MemberFailed, Error: outcome.Error, Result: outcome.Result}
+		if outcome.OK {
+			result.Status = MemberOK
+		}
+		results = append(results, result)
+	}
+	return results, nil
+}

@@ -139,7 +139,7 @@ func repeatedMember[Tx any](a *app[Tx]) {
 			is(a.T, errorOf(b("b").Add(a.ctx, tx, jobs("c", "a"))), sendoff.ErrDuplicate)
 			is(a.T, errorOf(b("none").FanOut(a.ctx, tx, jobs("c", "a"), sendoff.Plan{})), sendoff.ErrDuplicate)
 		}
-		ids, err := b("b").AddOnce(a.ctx, tx, jobs("a", "b"))
+		ids, err := b("b").AddOnce(a.ctx, tx, jobs("b", "a", "b"))
 		equal(a.T, ids, []string{"b"})
 		return err
 	})
@@ -176,4 +176,35 @@ func abortedBatch[Tx any](a *app[Tx]) {
 	a.do(func(tx Tx) error { return errorOf(b.FanOut(a.ctx, tx, jobs("a"), sendoff.Plan{})) })
 	a.start(worker)
 	a.await("SELECT name FROM effects", sendoff.ErrAborted.Error())
+}
+
+func TestACancelledBatchHasLateResults(t *testing.T) {
+	on(t, allDrivers, lateResults, lateResults)
+}
+
+func lateResults[Tx any](a *app[Tx]) {
+	worker := a.worker(sendoff.WorkerConfig{})
+	batch := a.client.Barrier("b")
+	sendoff.Subscribe(worker, subscriber(sendoff.Subscriber{}), func(ctx context.Context, tx Tx, _ *sendoff.Delivery, _ string) error {
+		return batch.Cancel(ctx, tx)
+	})
+	a.do(func(tx Tx) error { return errorOf(batch.FanOut(a.ctx, tx, jobs("a"), sendoff.Plan{})) })
+	is(a.T, a.drain(worker), nil)
+
+	skipped := jobs("c", "b")
+	for i := range skipped {
+		skipped[i].Key = "k"
+	}
+	a.do(func(tx Tx) error { return errorOf(batch.AddOnce(a.ctx, tx, skipped)) })
+	is(a.T, a.drain(worker), nil)
+
+	a.do(func(tx Tx) error {
+		results, err := batch.LateResults(a.ctx, tx)
+		var shown []string
+		for _, result := range results {
+			shown = append(shown, result.Member+" "+result.Status+" "+result.Error)
+		}
+		equal(a.T, shown, []string{"a ok ", "b failed cancelled", "c failed cancelled"})
+		return err
+	})
 }

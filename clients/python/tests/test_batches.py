@@ -247,6 +247,16 @@ def test_drain_runs_a_forwarded_message_of_a_batch_that_is_cancelled_after_its_e
     commit(shop, barrier.fan_out, "b", members, at_least=1, continue_with="done")
     shop.own.drain(shop.store.connection, advance=timedelta(hours=2))
     assert seen == [("1", "b"), ("copy", None)]
+    late = [result.late for result in barrier.results(shop.store.connection, "b")]
+    assert late == [None, barrier.Result("2", "failed", "cancelled", None)]
+
+
+@each_database
+def test_add_once_sorts_its_ids_but_keeps_the_order_of_a_key(shop):
+    commit(shop, barrier.fan_out, "b", [], sealed=False)
+    added = commit(shop, barrier.add_once, "b", [*rows(4, 3, key="k"), *rows(2, 1, 2)])
+    assert added == ["4", "3", "2", "1"]
+    assert [message.id for message in sent(shop.store.connection) if message.topic == "row"] == ["1", "2", "4", "3"]
 
 
 @each_kind

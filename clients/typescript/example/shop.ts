@@ -54,9 +54,11 @@ worker.subscribe("billing", "orders.placed", async (tx, message) => {
 });
 
 worker.subscribe("shipping", "batches.done", async (tx, message) => {
-  const batch = message.json<{ barrier: string }>().barrier;
+  const { barrier: batch, epoch } = message.json<{ barrier: string; epoch: number }>();
   const address = await sendoff.barrier.state(tx, batch);
   const results = await sendoff.barrier.results(tx, batch);
+  const status = await sendoff.barrier.status(tx, batch);
+  if (status?.epoch !== epoch) return; // The batch was reopened, so another continuation follows.
   await tx.query("INSERT INTO shipments VALUES ($1, $2, $3)", [batch, address, results.length]);
 });
 

@@ -58,7 +58,7 @@ describe("batches", { concurrency: 3 }, () => {
       const { worker, client, record, applied } = await shop(t, driver);
       await client.transaction((tx) => barrier.fanOut(tx, { id: "b", messages: rows("a"), answeredBy: "row.>" }));
       let result: unknown;
-      await client.transaction((tx) => (result = barrier.addOnce(tx, "b", rows("a", "b"))));
+      await client.transaction((tx) => (result = barrier.addOnce(tx, "b", rows("a", "b", "b"))));
       assert.deepEqual(await result, ["b"]);
       const long = [...rows("c"), ...Array.from({ length: drivers.includes(driver) ? 5000 : 1 }, () => ({ topic: "row" })), ...rows("a")];
       const refused = [(tx: Connection) => barrier.add(tx, "b", rows("c", "a")), (tx: Connection) => barrier.fanOut(tx, { id: "c", messages: long })];
@@ -106,6 +106,16 @@ describe("batches", { concurrency: 3 }, () => {
         .subscribe("report", "done", (tx) => barrier.cancel(tx as Connection, "b"))
         .drain(client.pool, { advanceMs: 7_200_000 });
       assert.deepEqual(await applied("rows"), ["a", "copy"]);
+      const late = (await barrier.results(client.pool, "b")).flatMap((result) => result.late ?? []);
+      assert.deepEqual(late, [{ status: "failed", error: "cancelled", result: null }]);
+    });
+
+    test(`${driver.dialect}: addOnce sorts its ids, but keeps the order of a key`, async (t) => {
+      const { worker, client, record, applied } = await shop(t, driver);
+      await client.transaction((tx) => barrier.fanOut(tx, { id: "b", sealed: false, messages: [] }));
+      await client.transaction((tx) => barrier.addOnce(tx, "b", [...rows("4", "3"), { topic: "row", id: "2" }, { topic: "row", id: "1" }]));
+      await worker().subscribe("rows", "row", record("rows")).drain();
+      assert.deepEqual(await applied("rows"), ["1", "2", "4", "3"]);
     });
 
     test(`${driver.dialect}: a long list is whole, and a bad one writes nothing`, async (t) => {

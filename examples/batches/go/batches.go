@@ -34,14 +34,17 @@ func (p printer) send(ctx context.Context, tx pgx.Tx, batch string, documents []
 
 // apply runs once for each message, however often it is delivered.
 func (p printer) apply(ctx context.Context, tx pgx.Tx, d *sendoff.Delivery) error {
-	var body struct{ Batch, Document, Barrier string }
+	var body struct {
+		Batch, Document, Barrier string
+		Epoch                    int
+	}
 	err := d.Decode(&body)
 	switch {
 	case err != nil:
 	case d.Topic == "documents.sent":
 		err = p.print(ctx, tx, body.Batch, body.Document)
 	case d.Topic == "batches.done":
-		err = p.report(ctx, tx, body.Barrier)
+		err = p.report(ctx, tx, body.Barrier, body.Epoch)
 	default:
 		err = sendoff.Reject(fmt.Errorf("unknown topic %q", d.Topic))
 	}
@@ -58,14 +61,22 @@ func (p printer) print(ctx context.Context, tx pgx.Tx, batch, document string) e
 	return p.client.Barrier(batch).Ack(ctx, tx, document, nil)
 }
 
-func (p printer) report(ctx context.Context, tx pgx.Tx, batch string) error {
+func (p printer) report(ctx context.Context, tx pgx.Tx, batch string, epoch int) error {
 	results, err := p.client.Barrier(batch).Results(ctx, tx)
+	if err != nil {
+		return err
+	}
+	// If the batch was reopened, another continuation follows.
+	if status, err := p.client.Barrier(batch).Status(ctx, tx); err != nil || status.Epoch != epoch {
+		return err
+	}
+
 	for _, result := range results {
 		if _, err := tx.Exec(ctx, `INSERT INTO reports VALUES ($1, $2, $3)`, batch, result.Member, result.Status); err != nil {
 			return err
 		}
 	}
-	return err
+	return nil
 }
 
 // isPermanent reports bad data, a violated constraint or a barrier's refusal.

@@ -56,7 +56,10 @@ final class Batches {
             }
             case "batches.done" -> {
                 String batch = field(message, "barrier");
-                for (var result : sendoff.barrier(batch).results()) {
+                var results = sendoff.barrier(batch).results();
+                // If the batch was reopened, another continuation follows.
+                if (sendoff.barrier(batch).epoch() != Integer.parseInt(field(message, "epoch"))) return;
+                for (var result : results) {
                     update("INSERT INTO reports VALUES (?, ?, ?)", batch, result.member(), result.status());
                 }
             }

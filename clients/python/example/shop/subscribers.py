@@ -23,6 +23,9 @@ def invoice(connection: Any, message: Message) -> None:
 def ship(connection: Any, message: Message) -> None:
     batch = message.json()["barrier"]
     invoices = [member.result for member in barrier.results(connection, batch)]
+    status = barrier.status(connection, batch)
+    if status and status.epoch != message.json()["epoch"]:
+        return  # The batch was reopened, so another continuation follows.
     Shipment.objects.create(batch_id=batch, address=barrier.state(connection, batch), invoices=invoices)
 
 

@@ -20,6 +20,12 @@ _MEMBER_STATUS = {
     "mysql": "CASE m.state WHEN -1 THEN 'ok' WHEN -2 THEN 'failed' WHEN b.generation THEN 'pending' ELSE 'missing' END",
     "sqlite": "CASE WHEN m.missing THEN 'missing' WHEN m.ok THEN 'ok' WHEN NOT m.ok THEN 'failed' ELSE 'pending' END",
 }
+# An older schema lacks these columns, so their names then refer to `_FALLBACK`.
+_LATE = (
+    "(SELECT NULLIF(coalesce(final_outcome, last_failure), l.outcome) FROM sendoff_barrier_member l "
+    "WHERE l.barrier = r.barrier AND l.name = r.name AND r.status <> 'ok')"
+)
+_FALLBACK = "(SELECT NULL AS final_outcome, NULL AS last_failure) fallback"
 # Takes the barrier's number and the name to start after. MySQL has a sentinel row with an empty name.
 _MEMBERS = "FROM sendoff_barrier b JOIN sendoff_barrier_member m ON m.barrier = b.no WHERE b.no = ? AND m.name > ?"
 
@@ -43,12 +49,16 @@ class Status:
 
 @dataclass(frozen=True)
 class Result:
-    """A member and its outcome. In a name that is not UTF-8, bytes become surrogates, as in `os.fsdecode`."""
+    """A member and its outcome. In a name that is not UTF-8, bytes become surrogates, as in `os.fsdecode`.
+
+    `late` is how the member's message last ended, if its batch does not count that.
+    """
 
     member: str
     status: Literal["ok", "failed", "pending", "missing"]
     error: str | None
     result: Any = field(repr=False)
+    late: "Result | None" = field(default=None, compare=False)
 
 
 async def status(connection: Any, /, id: Identifier, *, tenant: str = "") -> Status | None:
@@ -79,24 +89,32 @@ async def results(
     start = _values.text("member to start after", "" if after is None else after, 1024)
     db = await database(connection)
     found = await _get(db, id, tenant)
+
     if db.dialect == "postgres":
+        # An older schema lacks the function.
+        function = db.name("barrier_late")
+        has_late = await db.query("SELECT 1 WHERE to_regproc(CAST(? AS text)) IS NOT NULL", function)
+        late = f"CASE WHEN status <> 'ok' THEN {function}(b.id, member_bytes, b.tenant) END" if has_late else "NULL"
         rows = await db.query(
-            "SELECT member_bytes, status, CAST(jsonb_build_object('error', error, 'result', result) AS text) "
-            f"FROM {db.name('barrier_results')}(CAST(? AS text), CAST(? AS text), {limit}, CAST(? AS text))",
+            "SELECT member_bytes, status, CAST(jsonb_build_object('error', error, 'result', result) AS text), "
+            f"CAST({late} AS text) AS late FROM (SELECT CAST(? AS text) AS id, CAST(? AS text) AS tenant) b, "
+            f"{db.name('barrier_results')}(b.id, CAST(? AS text), {limit}, b.tenant)",
             found["id"],
-            start or None,
             tenant,
+            start or None,
         )
     else:
-        sql = f"SELECT m.name, {_MEMBER_STATUS[db.dialect]} AS status, m.outcome {_MEMBERS} ORDER BY m.name"
-        rows = await db.query(f"{sql} LIMIT {limit}", found["no"], start.encode())
+        page = f"SELECT m.barrier, m.name, {_MEMBER_STATUS[db.dialect]} AS status, m.outcome {_MEMBERS} ORDER BY m.name"
+        sql = f"SELECT r.name, r.status, r.outcome, {_LATE} AS late FROM ({page} LIMIT {limit}) r, {_FALLBACK}"
+        rows = await db.query(f"{sql} ORDER BY r.name", found["no"], start.encode())
     return [_result(*row) for row in rows]
 
 
-def _result(member: bytes, status: Any, outcome: str | bytes | None) -> Result:
+def _result(member: bytes, status: Any, outcome: str | bytes | None, late: str | bytes | None = None) -> Result:
     parsed = json.loads(outcome or "{}")
     name = bytes(member).decode(errors="surrogateescape")
-    return Result(name, decode(status), parsed.get("error"), parsed.get("result"))
+    late_result = _result(member, "ok" if json.loads(late)["ok"] else "failed", late) if late else None
+    return Result(name, decode(status), parsed.get("error"), parsed.get("result"), late_result)
 
 
 async def _get(db: Database, id: Identifier, tenant: str) -> dict[str, Any]:

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from hashlib import sha256
-from itertools import islice
+from itertools import islice, pairwise
 from typing import Any
 
 from . import _barrier, _values
@@ -27,7 +27,8 @@ async def fan_out(
     """
     if options.get("tenant"):
         raise InvalidInput("a batch cannot have a tenant")
-    members, names = _members(id, messages)
+    members = _members(id, messages)
+    names = _barrier.member_names(member.id for member in members)
     db = await writable(connection)
     async with _all_or_nothing(db):
         if db.dialect == "postgres":
@@ -46,7 +47,8 @@ async def add(connection: Any, /, id: Identifier, messages: Iterable[Mapping[str
 
     Call it in a member's handler, or before the batch is sealed, so that it cannot finish in between.
     """
-    members, names = _members(id, messages)
+    members = _members(id, messages)
+    names = _barrier.member_names(member.id for member in members)
     db = await writable(connection)
     async with _all_or_nothing(db):
         await _barrier.extend(db, "add", id, names)
@@ -57,12 +59,24 @@ async def add(connection: Any, /, id: Identifier, messages: Iterable[Mapping[str
 
 async def add_once(connection: Any, /, id: Identifier, messages: Iterable[Mapping[str, Any]]) -> list[str]:
     """Like `add`, but leaves out each message whose id is in use. Returns the ids of the others."""
-    members, _ = _members(id, messages)
+    by_id: dict[str, Message] = {}
+    for member in _members(id, messages):
+        by_id.setdefault(member.id, member)
+
     db = await writable(connection)
     # On PostgreSQL, a missing batch is refused before a message is written.
     await _barrier.extend(db, "add", id, [])
+
+    # Two calls would deadlock if they inserted the same ids in different orders.
+    # The messages of one key must keep their order, so on PostgreSQL calls with such messages take turns.
+    members = sorted(by_id.values(), key=lambda member: (member.key or "", "" if member.key else member.id))
+    if db.dialect == "postgres" and any(left.key and left.key == right.key for left, right in pairwise(members)):
+        lock = "SELECT 1 FROM pg_advisory_xact_lock(hashtextextended(CAST(? AS text), 0))"
+        await db.query(lock, f"{BATCH_HEADER}:{id}")
+
     with sending(db, members):
-        names = [member.id for member in members if await insert_once(db, member)]
+        sent = {member.id for member in members if await insert_once(db, member)}
+    names = [name for name in by_id if name in sent]
     await _barrier.extend(db, "add", id, names)
     return names
 
@@ -113,13 +127,12 @@ def _refuse_existing(id: Identifier, existing: object) -> None:
         raise BarrierRefused(f"barrier {str(id)!r}: it already exists", "conflict") from None
 
 
-def _members(id: Identifier, messages: Iterable[Mapping[str, Any]]) -> tuple[list[Message], list[str]]:
+def _members(id: Identifier, messages: Iterable[Mapping[str, Any]]) -> list[Message]:
     header = {BATCH_HEADER: _values.name("barrier id", id)}
     given = list(islice(messages, MEMBERS_MAX + 1))
     if len(given) > MEMBERS_MAX:
         raise InvalidInput(f"a batch has at most {MEMBERS_MAX} messages", "too_large")
-    members = [replace(message, headers={**message.headers, **header}) for message in map(build_from, given)]
-    return members, _barrier.member_names(message.id for message in members)
+    return [replace(message, headers={**message.headers, **header}) for message in map(build_from, given)]
 
 
 async def keep_result(db: Database, subscriber: str, member: Message, result: str) -> None:

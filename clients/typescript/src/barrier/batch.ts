@@ -5,7 +5,7 @@ import type { Connection, Returned } from "../connection.js";
 import type { Dialect } from "../drivers/driver.js";
 import { BarrierRefused, invalid, InvalidInput } from "../errors.js";
 import { BATCH_HEADER, buildCommand, buildMessage, type Message, type ValidMessage } from "../message.js";
-import { execute, type Operation, write } from "../operation.js";
+import { execute, type Operation, query, write } from "../operation.js";
 import { insertAll, insertAllOrNone, insertOnce } from "../outbox.js";
 import { tracedSend } from "../trace.js";
 import { checkOptions, type Identifier } from "../validate.js";
@@ -25,7 +25,8 @@ export function fanOut<C extends Connection>(tx: C, batch: Batch): Returned<C, s
   return write(tx, function* (dialect) {
     checkOptions("the batch", batch, ["id", "messages", ...CREATE_OPTIONS]);
     const address = checkAddress(dialect, batch.id, {});
-    const [members, names] = toMembers(address, batch.messages);
+    const members = toMembers(address, batch.messages);
+    const names = checkMembers(members.map((member) => member.id));
     if (dialect === "postgres") {
       if ((yield* creation(dialect, address, names, { ...batch, strict: true }, { nestsExisting: false }))?.existing) throw exists(address);
       yield* tracedSend(tx, members, insertAll(dialect, members));
@@ -43,7 +44,8 @@ export function fanOut<C extends Connection>(tx: C, batch: Batch): Returned<C, s
 export function add<C extends Connection>(tx: C, id: Identifier, messages: Iterable<Message>): Returned<C, string[]> {
   return write(tx, function* (dialect) {
     const address = checkAddress(dialect, id, {});
-    const [members, names] = toMembers(address, messages);
+    const members = toMembers(address, messages);
+    const names = checkMembers(members.map((member) => member.id));
     if (dialect === "postgres") yield* extend(dialect, "add", address.id, names);
     const commands = dialect === "postgres" ? [] : extensions("add", address.id, names);
     yield* tracedSend(tx, members, insertAllOrNone(dialect, [...commands, ...members]));
@@ -55,16 +57,33 @@ export function add<C extends Connection>(tx: C, id: Identifier, messages: Itera
 export function addOnce<C extends Connection>(tx: C, id: Identifier, messages: Iterable<Message>): Returned<C, string[]> {
   return write(tx, function* (dialect) {
     const address = checkAddress(dialect, id, {});
-    const [members] = toMembers(address, messages);
-    const names: string[] = [];
+    const byId = new Map<string, ValidMessage>();
+    for (const member of toMembers(address, messages)) {
+      if (!byId.has(member.id)) byId.set(member.id, member);
+    }
+
     // On PostgreSQL, a missing batch is refused before a message is written.
     yield* extend(dialect, "add", address.id, []);
-    for (const member of members) {
-      if (yield* tracedSend(tx, [member], insertOnce(dialect, member))) names.push(member.id);
+
+    // Two calls would deadlock if they inserted the same ids in different orders.
+    // The messages of one key must keep their order, so on PostgreSQL calls with such messages take turns.
+    const members = [...byId.values()];
+    members.sort((left, right) => (left.key || right.key ? compare(left.key ?? "", right.key ?? "") : compare(left.id, right.id)));
+    if (dialect === "postgres" && members.some(({ key }, index) => key && key === members[index + 1]?.key)) {
+      yield* query("SELECT 1 AS locked FROM pg_advisory_xact_lock(hashtextextended(?::text, 0))", [`${BATCH_HEADER}:${address.id}`]);
     }
+
+    for (const member of members) {
+      if (!(yield* tracedSend(tx, [member], insertOnce(dialect, member)))) byId.delete(member.id);
+    }
+    const names = [...byId.keys()];
     yield* extend(dialect, "add", address.id, names);
     return names;
   });
+}
+
+function compare(left: string, right: string): number {
+  return Number(left > right) - Number(left < right);
 }
 
 function* fanOutByCommands(dialect: Dialect, address: Address, members: ValidMessage[], options: CreateOptions): Operation<void> {
@@ -92,7 +111,7 @@ function exists({ id }: Address): BarrierRefused {
   return new BarrierRefused("conflict", `the barrier ${JSON.stringify(id)} already exists`);
 }
 
-function toMembers({ id }: Address, messages: Iterable<Message>): [ValidMessage[], string[]] {
+function toMembers({ id }: Address, messages: Iterable<Message>): ValidMessage[] {
   if (!(Symbol.iterator in Object(messages))) throw invalid("the messages must be an array or another iterable");
   const given: Message[] = [];
   for (const message of messages) {
@@ -100,5 +119,5 @@ function toMembers({ id }: Address, messages: Iterable<Message>): [ValidMessage[
   }
   const members = given.map(buildMessage);
   for (const { headers } of members) headers[BATCH_HEADER] = id;
-  return [members, checkMembers(members.map((member) => member.id))];
+  return members;
 }

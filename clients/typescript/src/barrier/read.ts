@@ -22,6 +22,8 @@ export interface MemberResult {
   status: "ok" | "failed" | "pending" | "missing";
   error: string | null;
   result: unknown;
+  /** How the member's message last ended, if its batch does not count that. */
+  late?: { status: "ok" | "failed"; error: string | null; result: unknown };
 }
 
 const STATUS = {
@@ -33,14 +35,14 @@ const STATUS = {
 };
 
 const RESULTS = {
-  mysql: `SELECT m.name, m.outcome,
+  mysql: `SELECT m.barrier, m.name, m.outcome,
       CASE m.state WHEN -1 THEN 'ok' WHEN -2 THEN 'failed' WHEN b.generation THEN 'pending' ELSE 'missing' END AS status
     FROM sendoff_barrier b JOIN sendoff_barrier_member m ON m.barrier = b.no AND m.name > ''
-    WHERE b.no = (SELECT MAX(no) FROM sendoff_barrier WHERE tenant = '' AND id = ?) ORDER BY m.name`,
-  sqlite: `SELECT m.name, m.outcome,
+    WHERE b.no = (SELECT MAX(no) FROM sendoff_barrier WHERE tenant = '' AND id = ?)`,
+  sqlite: `SELECT m.barrier, m.name, m.outcome,
       CASE WHEN m.missing THEN 'missing' WHEN m.ok THEN 'ok' WHEN NOT m.ok THEN 'failed' ELSE 'pending' END AS status
     FROM sendoff_barrier b JOIN sendoff_barrier_member m ON m.barrier = b.no
-    WHERE b.tenant = '' AND b.id = ? AND NOT b.gone ORDER BY m.name`,
+    WHERE b.tenant = '' AND b.id = ? AND NOT b.gone`,
 };
 
 /** Returns a barrier's status, or null if there is no such barrier. */
@@ -62,18 +64,41 @@ export function results<C extends Connection>(db: C, id: Identifier, options: Sc
   return run(db, function* (dialect) {
     const address = checkAddress(dialect, id, options);
     yield* existing(dialect, address);
-    const rows = yield* dialect === "postgres"
-      ? query(
-          `SELECT encode(member_bytes, 'hex') AS name, status, jsonb_build_object('error', error, 'result', result)::text AS outcome
-            FROM ${qualified(dialect, "barrier_results")}(id => ?::text, tenant => ?::text)`,
-          [address.id, address.tenant],
-        )
-      : query(RESULTS[dialect], [bindText(dialect, address.id)]);
-    return rows.map((row) => {
-      const { error = null, result = null } = (readJson(row["outcome"]) ?? {}) as Row;
-      return { member: String(readBinary(dialect, row["name"])), status: readText(row["status"]), error, result } as MemberResult;
-    });
+    return (yield* resultRows(dialect, address)).map((row) => toResult(dialect, row));
   });
+}
+
+function* resultRows(dialect: Dialect, { id, tenant }: Address): Operation<Row[]> {
+  if (dialect !== "postgres") {
+    // An older schema lacks two of the columns, so their names then refer to `fallback`.
+    return yield* query(
+      `SELECT r.name, r.outcome, r.status, (SELECT NULLIF(coalesce(final_outcome, last_failure), l.outcome) FROM sendoff_barrier_member l
+          WHERE l.barrier = r.barrier AND l.name = r.name AND r.status <> 'ok') AS late
+        FROM (${RESULTS[dialect]}) r, (SELECT NULL AS final_outcome, NULL AS last_failure) fallback ORDER BY r.name`,
+      [bindText(dialect, id)],
+    );
+  }
+
+  // An older schema lacks the function.
+  const readLate = qualified(dialect, "barrier_late");
+  const [hasLate] = yield* query("SELECT 1 AS found WHERE to_regproc(?::text) IS NOT NULL", [readLate]);
+  const late = hasLate ? `CASE WHEN status <> 'ok' THEN ${readLate}(b.id, member_bytes, b.tenant) END` : "NULL";
+  return yield* query(
+    `SELECT encode(member_bytes, 'hex') AS name, status, jsonb_build_object('error', error, 'result', result)::text AS outcome, (${late})::text AS late
+      FROM (SELECT ?::text AS id, ?::text AS tenant) b, ${qualified(dialect, "barrier_results")}(id => b.id, tenant => b.tenant)`,
+    [id, tenant],
+  );
+}
+
+function toResult(dialect: Dialect, row: Row): MemberResult {
+  const details = ({ error = null, result = null }: Row): Row => ({ error, result });
+  const late = readJson(row["late"]) as Row | null;
+  return {
+    member: String(readBinary(dialect, row["name"])),
+    status: readText(row["status"]),
+    ...details((readJson(row["outcome"]) ?? {}) as Row),
+    ...(late && { late: { status: late["ok"] ? "ok" : "failed", ...details(late) } }),
+  } as MemberResult;
 }
 
 function* existing(dialect: Dialect, address: Address): Operation<Status> {

@@ -48,7 +48,9 @@ public final class Barrier {
 
     /** Like {@link #add}, but leaves out each message whose id is in use. Returns the ids of the others. */
     public List<String> addOnce(Collection<Message> messages) {
-        return new Batch(sendoff, this, id, messages).addOnce();
+        var ids = new HashSet<String>();
+        var withoutRepeats = messages.stream().filter(message -> message.id() == null || ids.add(message.id())).toList();
+        return new Batch(sendoff, this, id, withoutRepeats).addOnce();
     }
 
     /** Success and failure both resolve a member, and its first outcome stands. */
@@ -93,7 +95,7 @@ public final class Barrier {
 
     /** Returns every member in byte order, or throws {@code not_found}. */
     public List<Result> results() {
-        if (status().isEmpty()) throw new SendoffException("not_found", "there is no barrier " + id);
+        if (status().isEmpty()) throw notFound();
         String postgres = "SELECT member_bytes, status, error, result::text FROM sendoff.barrier_results(?::text)";
         String mysql = """
             SELECT m.name, CASE m.state WHEN -1 THEN 'ok' WHEN -2 THEN 'failed' WHEN b.generation THEN 'pending' ELSE 'missing' END,
@@ -102,6 +104,35 @@ public final class Barrier {
             FROM sendoff_barrier b JOIN sendoff_barrier_member m ON m.barrier = b.no AND m.name > ''""" + MYSQL_LATEST + " ORDER BY m.name";
         return sendoff.read(db -> db.query(db.isPostgres() ? postgres : mysql,
             row -> new Result(text(row, 1), text(row, 2), text(row, 3), text(row, 4)), id));
+    }
+
+    /** Returns how a batch's messages last ended, for the members whose {@link #results} do not show that, as after a cancellation. */
+    public List<Result> lateResults() {
+        if (status().isEmpty()) throw notFound();
+
+        String postgres = """
+            SELECT member_bytes, late ->> 'ok', late ->> 'error', (late -> 'result')::text
+            FROM (SELECT ?::text AS id) b, sendoff.barrier_results(b.id), sendoff.barrier_late(b.id, member_bytes) late
+            WHERE status <> 'ok' AND late IS NOT NULL ORDER BY member_bytes""";
+        String mysql = """
+            SELECT name, JSON_EXTRACT(late, '$.ok'), JSON_UNQUOTE(JSON_EXTRACT(late, '$.error')), JSON_EXTRACT(late, '$.result')
+            FROM (SELECT m.name, CONVERT(NULLIF(COALESCE(m.final_outcome, m.last_failure), m.outcome) USING utf8mb4) AS late
+                FROM sendoff_barrier b JOIN sendoff_barrier_member m ON m.barrier = b.no AND m.state <> -1"""
+            + MYSQL_LATEST + ") r WHERE late IS NOT NULL ORDER BY name";
+        return sendoff.read(db -> db.query(db.isPostgres() ? postgres : mysql,
+            row -> new Result(text(row, 1), "true".equals(text(row, 2)) ? "ok" : "failed", text(row, 3), text(row, 4)), id));
+    }
+
+    /** Starts at 1, and grows with each retry or reopening. A continuation with a lower epoch is outdated. */
+    public int epoch() {
+        String postgres = "SELECT (s ->> 'epoch')::integer FROM sendoff.barrier_status(?::text) s WHERE s IS NOT NULL";
+        String mysql = "SELECT b.epoch FROM sendoff_barrier b" + MYSQL_LATEST;
+        List<Integer> epochs = sendoff.read(db -> db.query(db.isPostgres() ? postgres : mysql, row -> row.getInt(1), id));
+        return epochs.stream().findFirst().orElseThrow(this::notFound);
+    }
+
+    private SendoffException notFound() {
+        return new SendoffException("not_found", "there is no barrier " + id);
     }
 
     static Map<String, Object> creation(Collection<?> members, Plan plan) {

@@ -8,9 +8,12 @@ import java.security.NoSuchAlgorithmException;
 import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.Collection;
+import java.util.Comparator;
+import java.util.HashSet;
 import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import sendoff.Transactions.Call;
 
 /** Sends messages as members of a barrier. */
@@ -54,14 +57,32 @@ final class Batch {
 
     List<String> addOnce() {
         return sendoff.spans.send(members, () -> sendoff.write(db -> {
-            var added = new ArrayList<String>();
-            extend(db, added); // On PostgreSQL, a missing batch is refused before a message is written.
-            for (Message member : members) {
-                if (Outbox.unlessRepeated(db, db.isPostgres(), () -> Outbox.insert(db, List.of(member)))) added.add(member.id());
+            extend(db, List.of()); // On PostgreSQL, a missing batch is refused before a message is written.
+
+            var sent = new HashSet<String>();
+            for (Message member : sortForInsert(db)) {
+                if (Outbox.unlessRepeated(db, db.isPostgres(), () -> Outbox.insert(db, List.of(member)))) sent.add(member.id());
             }
+
+            var added = new ArrayList<>(names);
+            added.retainAll(sent);
             extend(db, added);
             return added;
         }));
+    }
+
+    /**
+     * Two calls would deadlock if they inserted the same ids in different orders.
+     * The messages of one key must keep their order, so on PostgreSQL calls with such messages take turns.
+     */
+    private List<Message> sortForInsert(Database db) throws SQLException {
+        var keys = members.stream().map(Message::key).filter(Objects::nonNull).toList();
+        if (db.isPostgres() && new HashSet<>(keys).size() < keys.size()) {
+            db.query("SELECT 1 FROM pg_advisory_xact_lock(hashtextextended(?::text, 0))", row -> row.getInt(1), HEADER + ":" + id);
+        }
+
+        Comparator<Message> byKey = Comparator.comparing(member -> Objects.toString(member.key(), ""));
+        return members.stream().sorted(byKey.thenComparing(member -> member.key() == null ? member.id() : "")).toList();
     }
 
     private Object extend(Database db, List<String> added) throws SQLException {

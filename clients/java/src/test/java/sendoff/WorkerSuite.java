@@ -369,6 +369,22 @@ abstract class WorkerSuite extends Fixture {
     }
 
     @Test
+    void aCancelledBatchHasLateResults() throws Exception {
+        var batch = sendoff.barrier("b");
+        subscribe(delivery -> delivery.sendoff().barrier("b").cancel());
+        shop.transactional(() -> batch.fanOut(List.of(message(1)), new Plan()));
+        worker.drain();
+
+        var skipped = List.of(message(3).key("k"), message(2).key("k"), message(3));
+        assertEquals(List.of("3", "2"), shop.transactional(() -> batch.addOnce(skipped)));
+        worker.drain();
+
+        assertEquals(List.of("1 ok null", "2 failed cancelled", "3 failed cancelled"),
+            batch.lateResults().stream().map(late -> late.member() + " " + late.status() + " " + late.error()).toList());
+        assertEquals(1, batch.epoch());
+    }
+
+    @Test
     void anAbortInterruptsAHandlerAndLeavesItsTransactionOpen() throws Exception {
         subscribe(delivery -> {
             seen.add(delivery.message().id());
