@@ -1,7 +1,7 @@
 //! Columns that schema versions add to existing tables.
 
 /// The version, an existence check and the `ALTER TABLE`. They run before that version's migration.
-pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 19] = [
+pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 20] = [
     (
         3,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox') WHERE name = 'holds')",
@@ -97,5 +97,10 @@ pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 19] = [
         11,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_delivery') WHERE name = 'overtaken')",
         "ALTER TABLE sendoff_outbox_delivery ADD COLUMN overtaken INTEGER",
+    ),
+    (
+        11,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_barrier_member') WHERE name = 'last_failure')",
+        "ALTER TABLE sendoff_barrier_member ADD COLUMN last_failure TEXT",
     ),
 ];
