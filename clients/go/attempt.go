@@ -21,6 +21,7 @@ type attempt[Tx any] struct {
 	run           *run[Tx]
 	subscription  *Subscription[Tx]
 	inTransaction bool
+	isExclusive   bool            // Its successor must not start while its handler runs.
 	aborted       context.Context // Ends if a message's batch is aborted.
 	calledSeq     atomic.Int64    // The message of the latest call, which is the one that failed a batch.
 
@@ -34,7 +35,7 @@ type attempt[Tx any] struct {
 // deliver runs an attempt and answers it.
 func (r *run[Tx]) deliver(aborted context.Context, from *relay, line incoming) {
 	s, first := r.subscriptions[line.Subscriber], line.Messages[0]
-	a := &attempt[Tx]{run: r, aborted: aborted, subscription: s, inTransaction: s.inTransaction || first.GiveUp != nil,
+	a := &attempt[Tx]{run: r, aborted: aborted, subscription: s, inTransaction: s.inTransaction || first.GiveUp != nil, isExclusive: line.Exclusive,
 		transaction: transaction[Tx]{Client: r.worker.client, consumer: line.Consumer, messages: line.Messages, hasClaims: true}}
 	if a.dialect != driver.SQLite { // SQLite is always serializable.
 		a.isolation = s.options.Isolation
@@ -82,7 +83,7 @@ func (r *run[Tx]) deliver(aborted context.Context, from *relay, line incoming) {
 	from.send(result)
 }
 
-// await returns the attempt's error. It abandons a transaction at its timeout, but waits for a handler without one.
+// await returns the attempt's error. At the timeout it abandons the handler, unless that has no transaction or is exclusive.
 func (a *attempt[Tx]) await(done <-chan error, from *relay, overdue func()) (err error) {
 	select {
 	case err = <-done:
@@ -90,7 +91,8 @@ func (a *attempt[Tx]) await(done <-chan error, from *relay, overdue func()) (err
 		select {
 		case err = <-done:
 		case <-time.After(cleanupTime):
-			if !a.inTransaction && from.ctx.Err() == nil {
+			waitsForHandler := !a.inTransaction || a.isExclusive && a.called.Load()
+			if waitsForHandler && from.ctx.Err() == nil {
 				overdue()
 				select {
 				case err = <-done:

@@ -3,38 +3,47 @@ package sendoff
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 )
 
-// newFeature names an option that needs protocol 3, if the subscriber uses one.
-func (r registration) newFeature() string {
+// firstVersions has the release that added each protocol.
+var firstVersions = map[int]string{3: "0.1.5", 4: "0.1.6"}
+
+const usualProtocol = 2
+
+// newestOption names the subscriber's option that needs the newest protocol, if it needs more than the usual one.
+func (r registration) newestOption() (name string, protocol int) {
 	switch {
+	case r.PeriodMax != nil:
+		return "PeriodMax", 4
 	case r.Schedule != nil:
-		return "Schedule"
+		return "Schedule", 3
 	case r.Latest:
-		return "Latest"
+		return "Latest", 3
 	case r.Wait != 0:
-		return "Wait"
+		return "Wait", 3
 	case r.ContinueAfterGiveUp:
-		return "ContinueAfterGiveUp"
+		return "ContinueAfterGiveUp", 3
 	}
-	return ""
+	return "", usualProtocol
 }
 
 // protocolFor returns the oldest protocol that has the subscribers' options. An older relay would ignore them.
 func protocolFor(subscribers []registration) int {
-	if slices.ContainsFunc(subscribers, func(r registration) bool { return r.newFeature() != "" }) {
-		return 3
+	needed := usualProtocol
+	for _, r := range subscribers {
+		_, protocol := r.newestOption()
+		needed = max(needed, protocol)
 	}
-	return 2
+	return needed
 }
 
 // relayError replaces a refusal of the protocol with the option that caused it.
 func relayError(text string, subscribers []registration) error {
 	for _, r := range subscribers {
-		if feature := r.newFeature(); feature != "" && strings.Contains(text, "it needs protocol 3,") {
-			return fmt.Errorf("subscriber %q uses %s, which needs sendoff 0.1.5 or later", r.Name, feature)
+		option, protocol := r.newestOption()
+		if option != "" && strings.Contains(text, fmt.Sprintf("it needs protocol %d,", protocol)) {
+			return fmt.Errorf("subscriber %q uses %s, which needs sendoff %s or later", r.Name, option, firstVersions[protocol])
 		}
 	}
 	return errors.New(text)

@@ -8,6 +8,7 @@ type incoming struct {
 	ID                   int64
 	Subscriber, Consumer string
 	Messages             []*claimed
+	Exclusive            bool
 	SQL                  string
 	Ready                bool
 	Level, Message       string

@@ -36,6 +36,8 @@ type Subscriber struct {
 	Wait time.Duration
 	// ContinueAfterGiveUp lets a key's later messages run after one is quarantined.
 	ContinueAfterGiveUp bool
+	// PeriodMax is for schedules. After an outage, each tick covers at most this long, but at least one scheduled interval.
+	PeriodMax time.Duration
 }
 
 // Subscription is a subscriber with its handlers.
@@ -109,13 +111,22 @@ type registration struct {
 	Latest              bool            `json:"latest,omitempty"`
 	Wait                int64           `json:"wait_ms,omitempty"`
 	ContinueAfterGiveUp bool            `json:"continue_after_give_up,omitempty"`
+	PeriodMax           *int64          `json:"period_max_ms,omitempty"`
 }
 
 func (s *Subscription[Tx]) registration() registration {
 	o := s.options
+
+	// A value below a millisecond must reach the relay too, which refuses it.
+	var periodMax *int64
+	if o.PeriodMax != 0 {
+		milliseconds := o.PeriodMax.Milliseconds()
+		periodMax = &milliseconds
+	}
+
 	return registration{o.Name, append([]string{}, o.Topics...), s.inTransaction, s.giveUp != nil, s.timeout().Milliseconds(),
 		o.BackoffFirst.Milliseconds(), o.BackoffMax.Milliseconds(), o.AttemptsMax, o.Concurrency, o.BatchMax,
-		s.schedule, o.Latest, o.Wait.Milliseconds(), o.ContinueAfterGiveUp}
+		s.schedule, o.Latest, o.Wait.Milliseconds(), o.ContinueAfterGiveUp, periodMax}
 }
 
 func (s *Subscription[Tx]) timeout() time.Duration { return cmp.Or(s.options.Timeout, defaultTimeout) }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -110,4 +111,64 @@ func TestABadScheduleOrAnOldBinaryIsRefusedByName(t *testing.T) {
 
 	worker = a.recorder(sendoff.WorkerConfig{Binary: script(t, `head -n 1 | grep -q '"protocol":2' && exit 42`)})
 	contains(t, worker.Start(a.ctx), "exit status 42")
+}
+
+func TestPeriodMaxWorksOffAnOutageInSteps(t *testing.T) {
+	const step = 2 * time.Hour
+	a := onPgx(t)
+	worker := a.worker(sendoff.WorkerConfig{})
+	sendoff.Schedule(worker, sendoff.Subscriber{Name: "report", PeriodMax: step}, sendoff.Timing{Every: time.Hour},
+		func(_ context.Context, tx pgx.Tx, _ *sendoff.Delivery, tick sendoff.Tick) error {
+			return a.write(tx, tick.At.Sub(tick.Since).String())
+		})
+	a.start(worker)
+	is(t, worker.Stop(a.ctx), nil)
+
+	const goBack = "UPDATE sendoff.outbox_schedule SET next_at = next_at - $1, last_at = last_at - $1, since = since - $1"
+	must(a.observer.Exec(goBack, 3*step.Microseconds()))
+	a.start(worker)
+	a.await("SELECT name FROM effects ORDER BY name DESC LIMIT 3", "2h0m0s", "2h0m0s", "2h0m0s")
+}
+
+func TestPeriodMaxIsRefusedByName(t *testing.T) {
+	a := onPgx(t)
+	old := script(t, `head -n 1 | grep -q '"protocol":4' &&
+		echo '{"type":"error","error":"it needs protocol 4, and sendoff 0.1.5 has 3"}'`)
+	for program, reason := range map[string]string{old: `"capped" uses PeriodMax, which needs sendoff 0.1.6`, binary: "period"} {
+		worker := a.worker(sendoff.WorkerConfig{Binary: program})
+		sendoff.ScheduleWithoutTx(worker, sendoff.Subscriber{Name: "plain"}, weekdays, ignoreTick)
+		sendoff.ScheduleWithoutTx(worker, sendoff.Subscriber{Name: "capped", PeriodMax: time.Nanosecond}, weekdays, ignoreTick)
+		contains(t, worker.Start(a.ctx), reason)
+	}
+}
+
+func TestAHungTickIsRolledBackAndHoldsOnlyItsSchedule(t *testing.T) {
+	onlyInFull(t)
+	on(t, mainDrivers, hangsInTick, hangsInTick)
+}
+
+func hangsInTick[Tx any](a *app[Tx]) {
+	worker := a.recorder(sendoff.WorkerConfig{Concurrency: 1})
+	ticks := make(chan sendoff.Tick, 200)
+	hanging, release := context.WithCancel(a.ctx)
+	defer release()
+	sendoff.Schedule(worker, sendoff.Subscriber{Name: "export", Timeout: 2 * time.Second}, sendoff.Timing{Every: time.Second},
+		func(_ context.Context, tx Tx, _ *sendoff.Delivery, tick sendoff.Tick) error {
+			err := a.write(tx, fmt.Sprint("hung: ", hanging.Err() == nil))
+			ticks <- tick
+			<-hanging.Done()
+			return err
+		})
+	a.start(worker)
+
+	first := receive(a.T, ticks)
+	a.send("other")
+	a.await("SELECT name FROM effects", "other")
+	equal(a.T, eventually(func() bool { return strings.Contains(a.logged(), "is still running") }), true)
+	time.Sleep(2 * time.Second) // Further ticks become due.
+	equal(a.T, len(ticks), 0)
+
+	release()
+	equal(a.T, receive(a.T, ticks).Since, first.Since)
+	a.await("SELECT DISTINCT name FROM effects ORDER BY name", "hung: false", "other")
 }

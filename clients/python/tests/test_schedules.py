@@ -1,7 +1,10 @@
 """Schedules, `latest` and `continue_after_give_up`, in a worker and in a drain."""
 
+import asyncio
 import os
-from contextlib import nullcontext
+import threading
+import time
+from contextlib import nullcontext, suppress
 from datetime import datetime, timedelta, timezone
 from zoneinfo import ZoneInfo
 
@@ -154,3 +157,62 @@ def test_an_old_binary_is_refused_by_name(worker, tmp_path, feature):
         worker.subscribe("new", "t", lambda *_: None, **{feature: SECOND if feature == "wait" else True})
     with pytest.raises(sendoff.SendoffError, match=f'subscriber "new" uses {feature}, which needs sendoff 0.1.5'):
         wait(worker.start())
+
+
+@on_sqlite
+def test_period_max_needs_a_newer_binary_than_a_schedule(worker, tmp_path):
+    worker.binary = tmp_path / "sendoff"
+    worker.binary.write_text("#!/bin/sh\necho sendoff 0.1.5\n")
+    worker.binary.chmod(0o755)
+    worker.schedule("plain", lambda *_: None, every=SECOND, period_max=None)
+    assert worker._program().protocol == 3
+
+    worker.schedule("capped", lambda *_: None, every=SECOND, period_max=SECOND)
+    with pytest.raises(sendoff.SendoffError, match='subscriber "capped" uses period_max, which needs sendoff 0.1.6'):
+        worker.start()
+
+
+@on_each_kind
+def test_period_max_works_off_an_outage_in_steps(shop):
+    periods = []
+    step = timedelta(hours=2)
+    shop.own.schedule("report", lambda _, tick: periods.append(tick.at - tick.since), cron="@hourly", period_max=step)
+    wait(shop.own.start())
+    wait(shop.own.stop())
+
+    outage_us = 3 * step // timedelta(microseconds=1)
+    earlier = ", ".join(f"{column} = {column} - {outage_us}" for column in ("next_at", "last_at", "since"))
+    shop.store.query(f"UPDATE {shop.store.table('outbox_schedule')} SET {earlier}")
+    wait(shop.own.start())
+    eventually(lambda: periods.count(step) >= 3)
+    assert max(periods) == step
+
+
+@drivers.slow
+@on_each_kind
+def test_a_hung_tick_is_rolled_back_and_holds_only_its_schedule(shop):
+    ticks = []
+    released = threading.Event()
+    shop.stack.callback(released.set)
+
+    async def export(connection, tick, _):
+        await shop.write(connection, 3 if released.is_set() else 1)
+        ticks.append(tick)
+        while not released.is_set():
+            with suppress(asyncio.CancelledError):
+                await shop.until(released.is_set)
+
+    shop.own.concurrency = 1
+    shop.own.schedule("export", shop.handler(export), every=SECOND, timeout=2 * SECOND)
+    shop.subscribe("other", "t", lambda connection, *_: shop.write(connection, 2))
+    wait(shop.own.start())
+    eventually(lambda: ticks)
+    shop.send("t", 1)
+    eventually(shop.store.effects)
+    # Further ticks become due.
+    time.sleep(3)
+    assert (len(ticks), shop.store.effects()) == (1, [2])
+
+    released.set()
+    eventually(lambda: 3 in shop.store.effects())
+    assert (ticks[1].since, set(shop.store.effects())) == (ticks[0].since, {2, 3})

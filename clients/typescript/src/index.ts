@@ -15,5 +15,5 @@ export { migrate, schema } from "./schema.js";
 export { type RequestHeaders, verify, type VerifyOptions } from "./webhook.js";
 export type { Around, AttemptContext, CallContext, GiveUpContext, HandlerContext } from "./worker/context.js";
 export type { Schedule, Tick } from "./worker/schedule.js";
-export type { SubscribeOptions } from "./worker/subscriber.js";
+export type { ScheduleOptions, SubscribeOptions } from "./worker/subscriber.js";
 export { type DrainOptions, type RunTickOptions, Worker, type WorkerOptions } from "./worker/index.js";

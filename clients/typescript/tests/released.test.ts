@@ -1,4 +1,4 @@
-// Programs written against releases 0.1.2 to 0.1.4. If one fails, fix the library: they stand for what users already have.
+// Programs written against releases 0.1.2 to 0.1.5. If one fails, fix the library: they stand for what users already have.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -163,5 +163,33 @@ for (const dialect of ["postgres", "mysql", "sqlite"] as const) {
     await until("all are handled", async () => (await count(db, "effects")) === 5);
     assert.deepEqual([attempts, told, [...wrapped]], [[[1, false], [1, false], [2, true]], [["attempts", "Error: down"]], ["email", "done"]]);
     assert.deepEqual((await barrier.results(pool, "b")).map(({ status, result }) => [status, result]), [["failed", null], ["ok", "b"]]);
+  });
+
+  test(`a program for 0.1.5 runs on ${dialect}`, async (t) => {
+    const db = await scratch(dialect);
+    const { pool, close } = await open(dialect, db.url);
+    const worker = new sendoff.Worker(pool, { binary, onError() {} });
+    t.after(() => worker.stop().then(close).then(db.drop));
+    await cli("migrate", "--store", db.url);
+
+    const ticks: sendoff.Tick[] = [];
+    const seen: string[] = [];
+    const schedule: sendoff.Schedule = { everyMs: 1000 };
+    const options: sendoff.SubscribeOptions<unknown, sendoff.Tick> = { isolation: "read committed" };
+    function mail(_: unknown, { id }: sendoff.Delivery): void {
+      if (id === "old") throw new sendoff.Reject("no address");
+      seen.push(`mail ${id}`);
+    }
+    worker.schedule("poll", schedule, (_, tick) => void ticks.push(tick), options);
+    worker.subscribe("search", "changed", (_, { id }) => void seen.push(`search ${id}`), { latest: true, waitMs: 10 });
+    worker.subscribe("mail", "changed", mail, { continueAfterGiveUp: true });
+
+    assert.equal(await worker.runTick("poll", { at: new Date(5000) }), 1);
+    assert.deepEqual(ticks.pop()?.since, new Date(4000));
+
+    for (const id of ["old", "new"]) await sendoff.sendInOwnTransaction(pool, { topic: "changed", key: "k", id });
+    await worker.start();
+    await until("all are handled", () => worker.isReady && ticks.length > 0 && seen.length >= 2);
+    assert.deepEqual(seen.sort(), ["mail new", "search new"]);
   });
 }

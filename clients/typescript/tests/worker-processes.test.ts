@@ -98,6 +98,25 @@ for (const driver of drivers) {
   });
 }
 
+test("a busy worker stops at every signal", async (t) => {
+  const state = await shop(t, drivers[0]);
+  const { db, deliveries, worker, record, send, left, checkOnce } = state;
+  const total = isFull ? 2000 : 100;
+  for (let sent = 0; sent < total; sent += 100) {
+    const application = await start(state, ["a"]);
+    await send(...orders(sent, sent + 100));
+    await until("it is busy", async () => (await count(db, "effects")) >= sent + 10, 5);
+
+    application.kill("SIGTERM");
+    assert.deepEqual(await once(application, "close", { signal: AbortSignal.timeout(120_000) }), [0, null]);
+    assert.equal(await count(db, `${deliveries} WHERE worker IS NOT NULL OR attempts > 0 OR suspicion > 0`), 0);
+  }
+
+  await worker().subscribe("a", "orders.>", record("a")).start();
+  await left(0);
+  await checkOnce("a", total);
+});
+
 test("a normal exit is not a crash", FULL, async (t) => {
   const state = await shop(t, drivers[0]);
   await state.send({ topic: "orders.interrupted" });

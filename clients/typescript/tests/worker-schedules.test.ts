@@ -1,20 +1,22 @@
-// Schedules, and the other options of protocol 3.
+// Schedules, and the other options of protocols 3 and 4.
 
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, test } from "node:test";
+import { setTimeout } from "node:timers/promises";
 import { barrier, Reject, send, sendInOwnTransaction, type Tick } from "sendoff";
 import { allDrivers, drivers, relayDrivers } from "./drivers.ts";
 import { count, isFull, until } from "./support.ts";
 import { exporter } from "./tracing.ts";
 import { folder, shop } from "./worker-support.ts";
 
-const [postgres, , sqlite] = drivers;
+const [postgres, mysql, sqlite] = drivers;
 const everyDriver = isFull ? await allDrivers() : [sqlite];
 const EVERY_SECOND = { everyMs: 1000 };
 const WEEKDAYS = { cron: "0 3 * * MON-FRI", zone: "Europe/Oslo" };
 const [FRIDAY, MONDAY] = [new Date("2027-01-01T02:00Z"), new Date("2027-01-04T02:00Z")];
+const HOUR_MS = 3_600_000;
 const ignore = () => {};
 
 describe("with a relay", { concurrency: 3 }, () => {
@@ -54,6 +56,47 @@ describe("with a relay", { concurrency: 3 }, () => {
     });
   }
 
+  for (const driver of [postgres, mysql]) {
+    test(`${driver.name}: a hung tick is rolled back, and holds only its schedule`, { skip: !isFull && "runs in ./test full" }, async (t) => {
+      const { worker, record, applied, errors, send: sendNow } = await shop(t, driver);
+      const ticks: Tick[] = [];
+      let release = ignore;
+      const released = new Promise<void>((resolve) => (release = resolve));
+      function hang(tick: unknown): Promise<void> {
+        ticks.push(tick as Tick);
+        return released;
+      }
+      await worker({ concurrency: 1 }).schedule("export", EVERY_SECOND, record("export", hang), { timeoutMs: 2000 }).subscribe("other", "t", record("other")).start();
+
+      await until("a tick hangs", () => ticks.length > 0);
+      await sendNow({ topic: "t" });
+      await until("the other subscriber has run", async () => (await applied("other")).length === 1);
+      await until("the tick is overdue", () => errors.some((error) => /still running/.test(String(error))));
+      // Further ticks become due.
+      await setTimeout(2000);
+      assert.deepEqual([ticks.length, await applied("export")], [1, []]);
+
+      release();
+      await until("the schedule goes on", async () => (await applied("export")).length > 0);
+      assert.deepEqual([ticks[1].since, (await applied("export"))[0]], [ticks[0].since, ticks[1].id]);
+    });
+  }
+
+  test("periodMaxMs works off an outage in steps", async (t) => {
+    const { worker, db } = await shop(t, sqlite);
+    const periods: number[] = [];
+    const periodMaxMs = 2 * HOUR_MS;
+    const capped = worker().schedule("report", { everyMs: HOUR_MS }, (_, { at, since }) => void periods.push(at.getTime() - since.getTime()), { periodMaxMs });
+    await capped.start();
+    await capped.stop();
+
+    const earlier = ["next_at", "last_at", "since"].map((column) => `${column} = ${column} - ${3 * periodMaxMs * 1000}`);
+    await db.query(`UPDATE sendoff_outbox_schedule SET ${earlier.join(", ")}`);
+    await capped.start();
+    await until("it has caught up", () => periods.filter((period) => period === periodMaxMs).length >= 3);
+    assert.equal(Math.max(...periods), periodMaxMs);
+  });
+
   test("bad values are refused by name", async (t) => {
     const { worker } = await shop(t, sqlite);
     const lost = worker().schedule("report", { ...WEEKDAYS, zone: "Europe/Atlantis" }, ignore);
@@ -62,6 +105,8 @@ describe("with a relay", { concurrency: 3 }, () => {
     await assert.rejects(lost.runTick("report", { at: MONDAY, since: new Date("never") }), /valid Dates/);
     await assert.rejects(lost.runTick("absent", { at: MONDAY }), /no schedule.*absent/);
     await assert.rejects(worker().subscribe("search", "t", ignore, { waitMs: 5 }).start(), /search.*latest/);
+    await assert.rejects(worker().schedule("report", WEEKDAYS, ignore, { periodMaxMs: 0 }).start(), /report.*period/);
+    assert.throws(() => worker().schedule("report", WEEKDAYS, ignore, { periodMaxMs: NaN }), /periodMaxMs/);
     assert.throws(() => worker().schedule("report", { ...WEEKDAYS, timezone: "UTC" } as never, ignore), /timezone/);
     assert.throws(() => worker().schedule("report", WEEKDAYS, async () => {}), /must not be async/);
   });
@@ -79,6 +124,10 @@ describe("with a relay", { concurrency: 3 }, () => {
         await assert.rejects(worker({ binary }).subscribe("s", "t", ignore, options).start(), refusal(Object.keys(options)[0]));
       }
     }
+
+    writeFileSync(binary, "#!/bin/sh\necho sendoff 0.1.5\n");
+    const capped = worker({ binary }).schedule("plain", WEEKDAYS, ignore).schedule("s", WEEKDAYS, ignore, { periodMaxMs: 1000 });
+    await assert.rejects(capped.start(), /subscriber "s" uses periodMaxMs, which needs sendoff 0.1.6 or later/);
   });
 });
 

@@ -45,6 +45,8 @@ export class Attempt {
   readonly #resources: Resources;
   readonly #abort = new Abort();
   #transaction: Promise<void> | undefined;
+  /** What the latest call inside the transaction returned. It can outlast the rollback. */
+  #working: unknown;
   #hasCommitted = false;
   /** What an error counts as. */
   #failure: Result["outcome"] = "failed";
@@ -56,22 +58,30 @@ export class Attempt {
     batch.onAbort = () => this.#abort.signalOnly(new SendoffError("cancelled", "the batch was cancelled"));
   }
 
+  /** The relay gives the place of an overdue, exclusive assignment to another. */
+  get countsAsTransaction(): boolean {
+    return !(this.batch.isExclusive && this.#abort.reason);
+  }
+
   /** Resolves once its transaction has ended. A handler without one may run on. */
   async abandon(reason: Error): Promise<void> {
     this.#abort.abort(reason);
     await this.#transaction?.catch(() => {});
   }
 
-  /** Never rejects. Calls `onOverdue` if a handler without a transaction ignores its signal. */
+  /** Never rejects. Calls `onOverdue` if the answer waits for a handler that ignores its signal. */
   async run(onOverdue: () => void): Promise<Outcome> {
     const { subscriber } = this;
     const { database: pool, driver } = this.#resources;
+    const waitsForHandler = !subscriber.transaction || this.batch.isExclusive;
+
     let timer = setTimeout(() => {
       void this.abandon(new SendoffError("timeout", `timed out after ${subscriber.timeoutMs} ms`));
-      if (!subscriber.transaction) timer = setTimeout(onOverdue, CLEANUP_MS).unref();
+      if (waitsForHandler) timer = setTimeout(onOverdue, CLEANUP_MS).unref();
     }, subscriber.timeoutMs);
     // The relay keeps the process alive until the stop.
-    if (!subscriber.transaction) timer.unref();
+    if (waitsForHandler) timer.unref();
+
     const applied: Outcome = { outcome: "applied" };
     const conclude = async (handled: Promise<void>): Promise<void> => {
       try {
@@ -89,6 +99,7 @@ export class Attempt {
     } catch (cause) {
       return this.#failed(cause);
     } finally {
+      if (this.batch.isExclusive) await Promise.allSettled([this.#working]);
       clearTimeout(timer);
     }
   }
@@ -123,7 +134,11 @@ export class Attempt {
     // It has timed out while it waited for its turn.
     if (abort.reason && this.subscriber.transaction) this.#failure = unstarted;
     abort.throwIfAborted();
-    const begin: Work = (tx, delivery) => ((hasBegun = true), work(tx, delivery));
+    const begin: Work = (tx, delivery) => {
+      hasBegun = true;
+      this.#working = work(tx, delivery);
+      return this.#working;
+    };
     const applied = applyOnce(this.#resources.driver, { consumer, deliveries, work: begin }, supervisor);
     try {
       await unlessAborted(applied, abort);

@@ -5,17 +5,17 @@ import { createRequire } from "node:module";
 import { resolve } from "node:path";
 import { promisify } from "node:util";
 import { invalid, SendoffError } from "../errors.js";
-import { hasNewOptions, protocol3Feature, type Subscriber } from "./subscriber.js";
+import { hasNewOptions, newestFeature, type Subscriber } from "./subscriber.js";
 
 export interface Binary {
   path: string;
   /** The one to speak with it. */
-  protocol: 1 | 2 | 3;
+  protocol: 1 | 2 | 3 | 4;
 }
 
 export async function findBinary(given: string | undefined, subscribers: Subscriber[]): Promise<Binary> {
-  const demanding = subscribers.find(protocol3Feature);
-  const versionMin = demanding ? "0.1.5" : subscribers.some(hasNewOptions) ? "0.1.4" : "0.1.3";
+  const feature = newestFeature(subscribers);
+  const versionMin = feature?.version ?? (subscribers.some(hasNewOptions) ? "0.1.4" : "0.1.3");
   const advice = `install sendoff-cli ${versionMin} or later, or set SENDOFF_BINARY`;
   // Some package managers install both of Linux's. The static one runs with any C library.
   const binary = given ?? (process.env["SENDOFF_BINARY"] || packaged(`${process.platform}musl`) || packaged(process.platform) || "sendoff");
@@ -30,10 +30,10 @@ export async function findBinary(given: string | undefined, subscribers: Subscri
   const version = /^sendoff (\d+\.\d+\.\d+)/.exec(stdout)?.[1];
   if (!version || version.localeCompare(versionMin, "en", { numeric: true }) < 0) {
     const found = `the program ${name} is ${version ? `version ${version}` : "not Sendoff"}`;
-    if (!version || !demanding) throw new SendoffError("binary", `${found}; ${advice}`);
-    throw invalid(`subscriber "${demanding.name}" uses ${protocol3Feature(demanding)}, which needs sendoff ${versionMin} or later; ${found}`);
+    if (!version || !feature) throw new SendoffError("binary", `${found}; ${advice}`);
+    throw invalid(`subscriber "${feature.subscriber}" uses ${feature.option}, which needs sendoff ${versionMin} or later; ${found}`);
   }
-  return { path: binary, protocol: demanding ? 3 : version === "0.1.3" ? 1 : 2 };
+  return { path: binary, protocol: feature?.protocol ?? (version === "0.1.3" ? 1 : 2) };
 }
 
 function isPackaged(): boolean {

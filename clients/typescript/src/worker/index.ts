@@ -18,7 +18,7 @@ import { type Drain, drain } from "./drain.js";
 import { type Batch, type Program, Relay, type Result } from "./relay.js";
 import { makeTick, type Schedule, scheduleFields, type Tick, type TickTimes } from "./schedule.js";
 import { poolUrl } from "./store.js";
-import { checkCount, givingUp, type Options, registration, type SubscribeOptions, type Subscriber, subscriber } from "./subscriber.js";
+import { checkCount, givingUp, type Options, registration, type ScheduleOptions, type SubscribeOptions, type Subscriber, subscriber } from "./subscriber.js";
 import { runTasks } from "./tasks.js";
 import { Turns } from "./turns.js";
 
@@ -121,17 +121,17 @@ export class Worker<D extends Connection = Connection> {
     name: string,
     schedule: Schedule,
     work: (db: D, tick: Tick, context: CallContext<TransactionOf<D>>) => unknown,
-    options: SubscribeOptions<TransactionOf<D>, Tick> & { transaction: false },
+    options: ScheduleOptions<TransactionOf<D>> & { transaction: false },
   ): this;
   /**
    * Calls `work` in a transaction for each tick, which is applied once across all replicas. Runs never overlap.
-   * After a long run or an outage, only the latest tick runs.
+   * After a long run or an outage, only the latest tick runs, unless `periodMaxMs` is set.
    */
   schedule(
     name: string,
     schedule: Schedule,
     work: (tx: TransactionOf<D>, tick: Tick, context: AttemptContext) => D extends SyncConnection ? undefined | void : unknown,
-    options?: SubscribeOptions<TransactionOf<D>, Tick> & { transaction?: true | undefined },
+    options?: ScheduleOptions<TransactionOf<D>> & { transaction?: true | undefined },
   ): this;
   schedule(name: string, schedule: Schedule, work: unknown, options: Options = {}): this {
     return this.#add({ name, topics: [], schedule: scheduleFields(schedule), work: work as Subscriber["work"], options });
@@ -305,7 +305,7 @@ export class Worker<D extends Connection = Connection> {
   /** A relay that was restarted does not know of its predecessor's deliveries. Returns what to call at the attempt's end. */
   #admit(attempt: Attempt): (() => void) | undefined {
     if (attempt.subscriber.transaction) {
-      if (this.#transactions.size >= this.#concurrency) return undefined;
+      if (this.#isFull()) return undefined;
       this.#transactions.add(attempt);
       return () => this.#transactions.delete(attempt);
     }
@@ -313,6 +313,11 @@ export class Worker<D extends Connection = Connection> {
     if (this.#calls.has(seq)) return undefined;
     this.#calls.set(seq, attempt);
     return () => this.#calls.delete(seq);
+  }
+
+  #isFull(): boolean {
+    if (this.#transactions.size < this.#concurrency) return false;
+    return [...this.#transactions].filter((attempt) => attempt.countsAsTransaction).length >= this.#concurrency;
   }
 
   async #report(error: unknown, context: { subscriber?: string; message?: Delivery }): Promise<void> {

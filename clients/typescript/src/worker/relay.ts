@@ -29,6 +29,8 @@ export interface Batch {
   id: number;
   consumer: string;
   giveUp: GiveUp | undefined;
+  /** Its successor must not start while its handler runs, even after a rollback. */
+  isExclusive: boolean;
   deliveries: Delivery[];
   attempts: { attempt: number; isLastAttempt: boolean }[];
   /** The binary of 0.1.3 sends none. */
@@ -62,7 +64,7 @@ type Line =
   | { type: "log"; level: Level; message: string; fields: Fields }
   | { type: "error"; error: string }
   | { type: "abort"; id: number }
-  | { type: "deliver"; id: number; subscriber: string; consumer?: string; messages: Delivered[] };
+  | { type: "deliver"; id: number; subscriber: string; consumer?: string; exclusive?: boolean; messages: Delivered[] };
 
 const FINISH_MS = 30_000;
 const EXIT_MS = 15_000;
@@ -191,8 +193,8 @@ export class Relay {
 }
 
 function batchOf(line: Line & { type: "deliver" }): Batch {
-  const { messages, consumer = line.subscriber } = line;
-  const batch: Batch = { id: line.id, consumer, giveUp: messages[0]?.give_up, deliveries: [], attempts: [], claims: [] };
+  const { messages, consumer = line.subscriber, exclusive: isExclusive = false } = line;
+  const batch: Batch = { id: line.id, consumer, isExclusive, giveUp: messages[0]?.give_up, deliveries: [], attempts: [], claims: [] };
   for (const { id, source, topic, key, headers, body, seq, claim, attempt = 1, last_attempt: isLastAttempt = false } of messages) {
     batch.attempts.push({ attempt, isLastAttempt });
     batch.deliveries.push(withJson({ id, source, topic, key, headers, body: Buffer.from(body, "base64") }));

@@ -7,7 +7,7 @@ import { invalid } from "../errors.js";
 import type { Log } from "../log.js";
 import { checkPattern, checkOptions } from "../validate.js";
 import type { Around, AttemptContext, GiveUpContext } from "./context.js";
-import { onTicks } from "./schedule.js";
+import { onTicks, type Tick } from "./schedule.js";
 
 export interface SubscribeOptions<Tx = unknown, M = Delivery> {
   /** Quarantine a message after this many failures. Default: retry without limit. */
@@ -34,7 +34,12 @@ export interface SubscribeOptions<Tx = unknown, M = Delivery> {
   onGiveUp?: ((tx: Tx, message: M, context: GiveUpContext) => unknown) | undefined;
 }
 
-export type Options = SubscribeOptions<never, never> & { transaction?: boolean | undefined };
+export interface ScheduleOptions<Tx = unknown> extends SubscribeOptions<Tx, Tick> {
+  /** After an outage, each tick covers at most this long, but at least one scheduled interval. At least 1000. Default: no limit. */
+  periodMaxMs?: number | undefined;
+}
+
+export type Options = SubscribeOptions<never, never> & Pick<ScheduleOptions, "periodMaxMs"> & { transaction?: boolean | undefined };
 
 export interface Subscriber {
   name: string;
@@ -74,7 +79,7 @@ export function subscriber(driver: Driver, given: Omit<Subscriber, "isolation" |
 
 function checkSubscribeOptions(options: Options): void {
   const limits = { attemptsMax: 2 ** 31 - 1, timeoutMs: DAY_MS, batchMax: 100, concurrency: 1000, backoffFirstMs: DAY_MS, backoffMaxMs: DAY_MS };
-  checkOptions("the subscriber's options", options, [...Object.keys(limits), "transaction", "isolation", "onGiveUp", ...PROTOCOL_3_OPTIONS]);
+  checkOptions("the subscriber's options", options, [...Object.keys(limits), "transaction", "isolation", "onGiveUp", "periodMaxMs", ...PROTOCOL_3_OPTIONS]);
   const { transaction = true, batchMax = 1, backoffFirstMs = 1, backoffMaxMs = DAY_MS, isolation, onGiveUp } = options;
   if (typeof transaction !== "boolean") throw invalid("transaction must be true or false");
   if (transaction) limits.timeoutMs = TRANSACTION_MS_MAX;
@@ -82,6 +87,8 @@ function checkSubscribeOptions(options: Options): void {
     if (options[name] !== undefined) checkCount(name, options[name], limits[name]);
   }
   if (isolation !== undefined && !ISOLATIONS.includes(isolation)) throw invalid(`isolation must be one of ${ISOLATIONS.join(", ")}`);
+  // JSON would turn NaN into null, which means no limit.
+  if (!Number.isInteger(options.periodMaxMs ?? 0)) throw invalid("periodMaxMs must be a whole number");
   if (batchMax > 1 && !transaction) throw invalid("batchMax needs a transaction");
   if (backoffFirstMs > backoffMaxMs) throw invalid("backoffFirstMs must not exceed backoffMaxMs");
   if (onGiveUp !== undefined && typeof onGiveUp !== "function") throw invalid("onGiveUp must be a function");
@@ -104,12 +111,28 @@ export function registration({ name, topics, schedule, transaction, timeoutMs, o
     latest: options.latest || undefined,
     wait_ms: options.waitMs,
     continue_after_give_up: options.continueAfterGiveUp || undefined,
+    period_max_ms: options.periodMaxMs,
   };
 }
 
-/** Names the first thing that it uses and that the binary of 0.1.4 would ignore. */
-export function protocol3Feature({ schedule, options }: Subscriber): string | undefined {
-  return schedule ? "schedule" : PROTOCOL_3_OPTIONS.find((name) => (options[name] ?? false) !== false);
+/** An option that a binary before `version` would ignore. */
+interface Feature {
+  subscriber: string;
+  option: string;
+  protocol: 3 | 4;
+  version: string;
+}
+
+/** Finds the option that needs the newest binary. */
+export function newestFeature(subscribers: Subscriber[]): Feature | undefined {
+  const capped = subscribers.find(({ options }) => options.periodMaxMs !== undefined);
+  if (capped) return { subscriber: capped.name, option: "periodMaxMs", protocol: 4, version: "0.1.6" };
+
+  for (const { name, schedule, options } of subscribers) {
+    const option = schedule ? "schedule" : PROTOCOL_3_OPTIONS.find((key) => (options[key] ?? false) !== false);
+    if (option) return { subscriber: name, option, protocol: 3, version: "0.1.5" };
+  }
+  return undefined;
 }
 
 /** Whether it has an option that the binary of 0.1.3 would ignore. */

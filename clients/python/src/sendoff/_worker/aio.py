@@ -1,16 +1,18 @@
 """The worker for asynchronous connections."""
 
 import asyncio
+from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
 from .. import _values
 from .._message import Message
 from .._once import entering_async
+from . import wakeup
 from .base import STOP_TIMEOUT, BaseWorker
 from .drain import drain, using
 from .handling import Resources
-from .signals import on_signal
+from .signals import SIGNAL_CHECK_SECONDS, on_signal
 from .subscriber import Subscriber
 from .tasks import Tasks
 from .turns import Turns
@@ -36,6 +38,7 @@ class Worker(BaseWorker):
         self._tasks = {kind: Tasks(resources, limits) for kind in (True, False)}
         self._relay = self._new_relay(program, environment, resources, self._tasks)
         try:
+            wakeup.start(self)
             await asyncio.to_thread(self._relay.start)
         except BaseException:
             await self.stop(timedelta(0))
@@ -50,6 +53,7 @@ class Worker(BaseWorker):
             await asyncio.to_thread(relay.finish, seconds)
         finally:
             self._relay = None
+            wakeup.stop(self)
             if self._stopped:
                 self._stopped.set()
             try:
@@ -67,7 +71,9 @@ class Worker(BaseWorker):
         # Deliveries can begin before `start` returns.
         with on_signal(lambda: loop.call_soon_threadsafe(stopped.set)):
             async with self:
-                await stopped.wait()
+                while not stopped.is_set():
+                    with suppress(asyncio.TimeoutError):
+                        await asyncio.wait_for(stopped.wait(), SIGNAL_CHECK_SECONDS)
 
     async def drain(self, connection: Any, /, *, advance: timedelta | None = None, attempt: int = 1) -> int:
         """The asynchronous version of `sendoff.Worker.drain`."""

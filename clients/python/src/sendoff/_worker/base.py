@@ -17,7 +17,7 @@ from .drained_store import drained_store
 from .handling import Around, Resources
 from .pool_link import PoolLink
 from .relay import Relay, Runners
-from .subscriber import Handler, Options, Subscriber
+from .subscriber import Handler, Options, ScheduleOptions, Subscriber
 from .tick import Timing, make_tick, timing
 
 if TYPE_CHECKING:
@@ -94,7 +94,7 @@ class BaseWorker:
         cron: str | None = None,
         zone: str | tzinfo | None = None,
         every: timedelta | None = None,
-        **options: "Unpack[Options]",
+        **options: "Unpack[ScheduleOptions]",
     ) -> Callable[[Function], Function]: ...
 
     @overload
@@ -106,7 +106,7 @@ class BaseWorker:
         cron: str | None = None,
         zone: str | tzinfo | None = None,
         every: timedelta | None = None,
-        **options: "Unpack[Options]",
+        **options: "Unpack[ScheduleOptions]",
     ) -> Function: ...
 
     def schedule(
@@ -117,11 +117,12 @@ class BaseWorker:
         cron: str | None = None,
         zone: str | tzinfo | None = None,
         every: timedelta | None = None,
-        **options: "Unpack[Options]",
+        **options: "Unpack[ScheduleOptions]",
     ) -> Any:
         """Has `handler(connection, tick)` apply each tick once, across all workers. Without `handler`, a decorator.
 
-        Give `cron`, whose `zone` defaults to UTC, or `every`. The rest is as for `subscribe`.
+        Give `cron`, whose `zone` defaults to UTC, or `every`. With `period_max`, an outage is worked off in ticks
+        that each cover at most that long. The rest is as for `subscribe`.
         """
         return self._add(name, [], handler, options, timing(cron, zone, every))
 
@@ -160,8 +161,9 @@ class BaseWorker:
 
     def _program(self) -> _binary.Program:
         has_new_options = any(subscriber.has_new_options for subscriber in self._subscribers)
-        uses = (f'subscriber "{one.name}" uses {one.new_feature}' for one in self._subscribers if one.new_feature)
-        return _binary.find(self.binary, (0, 1, 4 if has_new_options else 3), next(uses, None))
+        features = (feature for subscriber in self._subscribers for feature in subscriber.features)
+        newest = max(features, key=lambda feature: feature.protocol, default=None)
+        return _binary.find(self.binary, (0, 1, 4 if has_new_options else 3), newest)
 
     async def _pool_url(self, calls_hooks: bool = True) -> str | None:
         return await urls.of_pool(pools.owner(self._pool), calls_hooks)

@@ -16,6 +16,8 @@ Path = str | os.PathLike[str]
 
 _VERSION_SECONDS_MAX = 10
 _RUN_SECONDS_MAX = 30
+# The release that added each protocol.
+_FIRST_VERSIONS = {2: (0, 1, 4), 3: (0, 1, 5), 4: (0, 1, 6)}
 _ADVICE = "install the sendoff-cli package of this client's version, or set SENDOFF_BINARY"
 
 
@@ -24,8 +26,15 @@ class Program(NamedTuple):
     protocol: int
 
 
-def find(given: Path | None, version_min: tuple[int, ...], new_feature: str | None = None) -> Program:
-    """`new_feature` says which subscriber needs protocol 3, and why."""
+class Feature(NamedTuple):
+    """A subscriber's option that a binary without that protocol would ignore."""
+
+    subscriber: str
+    option: str
+    protocol: int
+
+
+def find(given: Path | None, version_min: tuple[int, ...], feature: Feature | None = None) -> Program:
     named = os.fspath(given or os.environ.get("SENDOFF_BINARY", ""))
     if named:
         path = shutil.which(named)
@@ -45,11 +54,19 @@ def find(given: Path | None, version_min: tuple[int, ...], new_feature: str | No
         raise SendoffError(f"cannot run {path} ({error}); {_ADVICE}", "binary") from None
     match = re.match(rb"sendoff (\d+)\.(\d+)\.(\d+)", printed)
     version = tuple(map(int, match.groups())) if match else ()
-    if new_feature and version < (0, 1, 5):
-        raise SendoffError(f"{new_feature}, which needs sendoff 0.1.5 or later; {_ADVICE}", "binary")
+
+    if feature and version < (needed := _FIRST_VERSIONS[feature.protocol]):
+        uses = f'subscriber "{feature.subscriber}" uses {feature.option}'
+        raise SendoffError(f"{uses}, which needs sendoff {_dotted(needed)} or later; {_ADVICE}", "binary")
     if version < version_min:
-        raise SendoffError(f"{path} is not sendoff {'.'.join(map(str, version_min))} or later; {_ADVICE}", "binary")
-    return Program(os.path.abspath(path), protocol=3 if new_feature else 2 if version >= (0, 1, 4) else 1)
+        raise SendoffError(f"{path} is not sendoff {_dotted(version_min)} or later; {_ADVICE}", "binary")
+
+    usual_protocol = 2 if version >= _FIRST_VERSIONS[2] else 1
+    return Program(os.path.abspath(path), feature.protocol if feature else usual_protocol)
+
+
+def _dotted(version: tuple[int, ...]) -> str:
+    return ".".join(map(str, version))
 
 
 def run_worker(

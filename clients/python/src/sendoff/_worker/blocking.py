@@ -5,7 +5,7 @@ import inspect
 import queue
 import threading
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager, nullcontext, suppress
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
@@ -15,12 +15,12 @@ from .._errors import InvalidInput
 from .._log import log
 from .._message import Message
 from .._once import entering
-from . import forks, pools
+from . import forks, pools, wakeup
 from .base import STOP_TIMEOUT, BaseWorker
 from .drain import drain, using
 from .handling import Resources
 from .handover import Handover
-from .signals import on_signal
+from .signals import SIGNAL_CHECK_SECONDS, on_signal
 from .subscriber import Handler, Subscriber
 from .threads import Threads
 from .turns import EndTurn, Turns
@@ -53,6 +53,7 @@ class Worker(BaseWorker):
         }
         self._relay = self._new_relay(program, environment, resources, self._threads)
         try:
+            wakeup.start(self)
             self._relay.start()
         except BaseException:
             self.stop(timedelta(0))
@@ -70,6 +71,7 @@ class Worker(BaseWorker):
             for threads in self._threads.values():
                 threads.close()
             relay.stop()
+            wakeup.stop(self)
             atexit.unregister(self.stop)
             self._relay = None
             if self._stopped:
@@ -82,7 +84,9 @@ class Worker(BaseWorker):
         stopped = self._stopped = queue.SimpleQueue[None]()
         # Deliveries can begin before `start` returns.
         with on_signal(lambda: stopped.put(None)), self:
-            stopped.get()
+            while True:
+                with suppress(queue.Empty):
+                    return stopped.get(timeout=SIGNAL_CHECK_SECONDS)
 
     def drain(self, connection: Any, /, *, advance: timedelta | None = None, attempt: int = 1) -> int:
         """For tests: runs the subscribers on this connection until no due message is left for them, without a relay.

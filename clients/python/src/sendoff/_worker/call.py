@@ -8,15 +8,13 @@ from typing import Any
 
 from .._drivers import Database
 from .._errors import RetryAfter
-from .delivery import Delivery, Frames
+from .delivery import Delivery
 from .handling import Resources
 from .pools import Limits
 from .session import Session
 
 
 class Call(Delivery):
-    _timeout: tuple[TimeoutError, Frames] | None = None
-
     def is_refused(self, running: Collection[Delivery], limits: Limits) -> bool:
         """A relay that was restarted does not know of its predecessor's deliveries."""
         is_running = any(other.claims[0][0] == self.claims[0][0] for other in running)
@@ -46,12 +44,5 @@ class Call(Delivery):
         finally:
             self.is_ending = False
 
-    def _time_out(self, error: TimeoutError, frames: Frames) -> None:
-        self._timeout = error, list(frames)
-        self._send({"type": "overdue", "id": self._id})
-
-    def finish(self, error: BaseException | None) -> None:
-        if self._timeout:
-            self._answer(*self._timeout)
-        else:
-            super().finish(error)
+    def _waits_for_handler(self) -> bool:
+        return True

@@ -65,6 +65,9 @@ class Delivery(Attempt):
         self._failure = "unavailable"
         self._answered = False
         self._is_stuck = False
+        self._is_exclusive: bool = line.get("exclusive", False)
+        # The answer that waits for an overdue handler to return.
+        self._timeout: tuple[TimeoutError, Frames] | None = None
 
     def _context(self, message: Message, fields: Mapping[str, Any]) -> Context:
         attempt, why = (fields.get("attempt", 1), fields.get("last_attempt", False)), fields.get("give_up", {})
@@ -121,26 +124,35 @@ class Delivery(Attempt):
             raise
 
     def calling(self) -> None:
-        self._check()
-        self._failure = "failed"
+        with self._lock:
+            self._check()
+            self._failure = "failed"
 
     def _check(self) -> None:
         if self.abandoned:
             raise TimeoutError("the delivery was abandoned")
 
     def expire(self, frames: Frames = ()) -> bool:
-        """Abandons the delivery and answers, if its time is up."""
+        """Abandons the delivery and tells the relay, if its time is up."""
         with self._lock:
             if self.abandoned or self._answered or time.monotonic() < self.deadline:
                 return False
             self.abandoned = True
         self.cancelled.set()
         self.session.cut()
-        self._time_out(TimeoutError(f"the delivery did not finish within {self.subscriber.timeout:g} s"), frames)
+
+        error = TimeoutError(f"the delivery did not finish within {self.subscriber.timeout:g} s")
+        if self._waits_for_handler():
+            self._timeout = error, list(frames)
+            self._send({"type": "overdue", "id": self._id})
+        else:
+            self._answer(error, frames)
         return True
 
-    def _time_out(self, error: TimeoutError, frames: Frames) -> None:
-        self._answer(error, frames)
+    def _waits_for_handler(self) -> bool:
+        """Whether an answer at the timeout could start a successor that must not run beside this handler."""
+        has_been_called = self._failure != "unavailable"
+        return self._is_exclusive and has_been_called
 
     def abandon(self) -> bool:
         """Gives up without an answer, because the worker stops. Returns false if it has already timed out."""
@@ -174,8 +186,10 @@ class Delivery(Attempt):
         self._answer(error, ())
 
     def finish(self, error: BaseException | None) -> None:
+        if self._timeout:
+            self._answer(*self._timeout)
         # While the worker stops at exit, Python refuses new threads and futures.
-        if type(error) is RuntimeError and str(error).endswith("interpreter shutdown"):
+        elif type(error) is RuntimeError and str(error).endswith("interpreter shutdown"):
             self.release(error)
         elif not self.abandoned:
             self._answer(error, reversed(list(traceback.walk_tb(None if error is None else error.__traceback__))))

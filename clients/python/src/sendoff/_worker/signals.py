@@ -5,6 +5,9 @@ import signal
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+# `run` wakes this often to let Python call signal handlers, because a library may have taken the wakeup descriptor.
+SIGNAL_CHECK_SECONDS = 0.5
+
 
 @contextmanager
 def on_signal(stop: Callable[[], object]) -> Iterator[None]:

@@ -9,6 +9,7 @@ from .. import _values
 from .._drivers import Isolation
 from .._errors import InvalidInput
 from .._once import Consumer
+from .binary import Feature
 from .parameters import Parameters
 from .tick import Timing
 
@@ -18,6 +19,8 @@ TRANSACTION_MAX = timedelta(minutes=30)
 _DAY = timedelta(days=1)
 _MILLISECOND = timedelta(milliseconds=1)
 _WILDCARDS = {"*": r"[^.]*", ">": r".*"}
+# The protocol that added each field.
+_PROTOCOLS = {"schedule": 3, "latest": 3, "wait_ms": 3, "continue_after_give_up": 3, "period_max_ms": 4}
 
 
 class Options(TypedDict, total=False):
@@ -33,6 +36,10 @@ class Options(TypedDict, total=False):
     continue_after_give_up: bool
     latest: bool
     wait: timedelta | None
+
+
+class ScheduleOptions(Options, total=False):
+    period_max: timedelta | None
 
 
 class Subscriber(Consumer):
@@ -54,10 +61,10 @@ class Subscriber(Consumer):
         if not patterns and schedule is None:
             raise InvalidInput("a subscriber needs a topic pattern")
         self._topics = re.compile("|".join(map(_expression, patterns)))
-        fields, newer = _fields(options), _fields_of_protocol_3(options, schedule)
+        fields, newer = _fields(options), _newer_fields(options, schedule)
         self.registration = {"name": self.name, "topics": patterns, **fields, **newer}
         self.schedule = schedule
-        self.new_feature = next((field.removesuffix("_ms") for field in newer), None)
+        self.features = [Feature(self.name, field.removesuffix("_ms"), _PROTOCOLS[field]) for field in newer]
         self.transaction = options.get("transaction", True)
         self.timeout = fields["timeout_ms"] / 1000
         self.attempts_max = fields.get("attempts_max")
@@ -75,8 +82,10 @@ class Subscriber(Consumer):
 
 def _fields(options: Options) -> dict[str, int]:
     """Checks the options, and returns them as the line `start` has them."""
-    if unknown := options.keys() - Options.__annotations__.keys():
-        raise TypeError(f"subscribe has no option {min(unknown)}; expected {', '.join(Options.__annotations__)}")
+    if unknown := options.keys() - ScheduleOptions.__annotations__.keys():
+        raise TypeError(
+            f"subscribe has no option {min(unknown)}; expected {', '.join(ScheduleOptions.__annotations__)}"
+        )
     if not isinstance(transaction := options.get("transaction", True), bool):
         raise InvalidInput("transaction must be True or False")
     if not isinstance(options.get("isolation"), Isolation | None):
@@ -102,14 +111,16 @@ def _fields(options: Options) -> dict[str, int]:
     return fields
 
 
-def _fields_of_protocol_3(options: Options, schedule: Timing | None) -> dict[str, object]:
+def _newer_fields(options: Options, schedule: Timing | None) -> dict[str, object]:
     """Returns only those in use, so that other workers still run on an older binary. The binary checks them."""
     wait = options.get("wait")
+    period_max = options.get("period_max")
     fields = {
         "schedule": schedule,
         "latest": options.get("latest"),
         "wait_ms": None if wait is None else _values.duration("wait", wait) // _MILLISECOND,
         "continue_after_give_up": options.get("continue_after_give_up"),
+        "period_max_ms": None if period_max is None else _values.duration("period_max", period_max) // _MILLISECOND,
     }
     return {name: value for name, value in fields.items() if value is not None and value is not False}
 

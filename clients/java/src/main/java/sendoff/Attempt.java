@@ -253,13 +253,18 @@ final class Attempt {
             // Otherwise handlers that never return would empty the pool.
             if (connection != null) PoolTransactions.release(connection);
         }
-        if (hasTransaction) {
+        if (hasTransaction && !isInExclusiveHandler()) {
             answer(abandonment);
         } else {
             endTurn(); // A call that hangs inside its transaction must not block the transactions of other calls.
             relay.send(Map.of("type", "overdue", "id", Json.<Object>field(line, "id")));
             Sendoff.LOG.log(WARNING, describe() + " has timed out but ignores its interrupt, so its key waits");
         }
+    }
+
+    /** An answer would let the successor start beside this handler. */
+    private synchronized boolean isInExclusiveHandler() {
+        return isInHandler && Boolean.TRUE.equals(Json.<Object>field(line, "exclusive"));
     }
 
     void answer(Throwable thrown) {

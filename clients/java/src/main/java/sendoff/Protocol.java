@@ -2,7 +2,6 @@ package sendoff;
 
 import java.util.Collection;
 import java.util.List;
-import java.util.Map;
 
 /**
  * The oldest protocol that has every option in use. An older relay then refuses to start, instead of ignoring an option.
@@ -10,16 +9,23 @@ import java.util.Map;
  * @param reason why the version is needed, or null if every relay has it
  */
 record Protocol(int version, String reason) {
-    /** Each option's name in the line {@code start}, and in Java. */
-    private static final List<Map.Entry<String, String>> ADDED_IN_3 = List.of(Map.entry("schedule", "schedule"),
-        Map.entry("latest", "latest"), Map.entry("wait_ms", "waitFor"), Map.entry("continue_after_give_up", "continueAfterGiveUp"));
+    /** Newest first. */
+    private static final List<Option> OPTIONS = List.of(
+        new Option("period_max_ms", "periodMax", 4, "0.1.6"),
+        new Option("schedule", "schedule", 3, "0.1.5"),
+        new Option("latest", "latest", 3, "0.1.5"),
+        new Option("wait_ms", "waitFor", 3, "0.1.5"),
+        new Option("continue_after_give_up", "continueAfterGiveUp", 3, "0.1.5"));
+
+    /** An option's names in the line {@code start} and in Java, and what added it. */
+    private record Option(String field, String method, int protocol, String release) {}
 
     static Protocol neededBy(Collection<Subscriber> subscribers) {
-        for (Subscriber subscriber : subscribers) {
-            for (var option : ADDED_IN_3) {
-                if (!subscriber.options.containsKey(option.getKey())) continue;
-                return new Protocol(3, "subscriber \"%s\" uses %s, which needs sendoff 0.1.5 or later"
-                    .formatted(subscriber.options.get("name"), option.getValue()));
+        for (Option option : OPTIONS) {
+            for (Subscriber subscriber : subscribers) {
+                if (!subscriber.options.containsKey(option.field())) continue;
+                return new Protocol(option.protocol(), "subscriber \"%s\" uses %s, which needs sendoff %s or later"
+                    .formatted(subscriber.options.get("name"), option.method(), option.release()));
             }
         }
         return new Protocol(2, null);

@@ -92,6 +92,11 @@ public final class Subscriber {
         return set("continue_after_give_up", true);
     }
 
+    /** For a schedule. After an outage, each tick covers at most this long, but at least one scheduled interval. */
+    public Subscriber periodMax(Duration value) {
+        return set("period_max_ms", value.toMillis());
+    }
+
     /** Is applied once for each quarantine, in a transaction of its own. See {@link Delivery#giveUp}. */
     public Subscriber onGiveUp(Worker.Handler value) {
         return onGiveUp(value, null);

@@ -2,6 +2,8 @@ package sendoff;
 
 import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assumptions.assumeTrue;
@@ -13,9 +15,11 @@ import java.nio.file.Path;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.function.Consumer;
 import org.junit.jupiter.api.AfterEach;
@@ -25,6 +29,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.function.Executable;
 import org.springframework.boot.builder.SpringApplicationBuilder;
+import org.springframework.context.Lifecycle;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.core.NestedExceptionUtils;
 import org.springframework.core.env.MapPropertySource;
@@ -174,6 +179,79 @@ abstract class ScheduleSuite extends Fixture {
     }
 
     @Test
+    @Tag("full")
+    void aHungTickIsRolledBackAndHoldsOnlyItsSchedule() throws Exception {
+        var released = new CompletableFuture<Void>();
+        worker.schedule("export", Schedule.every(Duration.ofSeconds(1)), (delivery, tick) -> {
+            if (!released.isDone()) bill(delivery);
+            seen.add(tick.since());
+            released.join();
+        }).timeout(Duration.ofSeconds(2));
+        worker.subscribe("other", "other", delivery -> seen.add("other"));
+        worker.concurrency(1).start();
+
+        Object since = seen.take();
+        try {
+            commitAll(Message.to("other"));
+            assertEquals("other", seen.poll(60, SECONDS));
+            assertNull(seen.poll(Attempt.GRACE_SECONDS + 1, SECONDS));
+        } finally {
+            released.complete(null);
+        }
+
+        assertEquals(since, seen.poll(60, SECONDS));
+        assertRows(0, "invoices");
+    }
+
+    @Test
+    void periodMaxWorksOffAnOutageInSteps() throws Exception {
+        var bean = new Object() {
+            @SendoffSchedule(name = "capped", every = "1h", periodMax = "${step:2h}")
+            void report(Tick tick) {
+                seen.add(Duration.between(tick.since(), tick.at()));
+            }
+        };
+        application(bean, true).close();
+
+        long outageUs = Duration.ofHours(6).toMillis() * 1000;
+        jdbc.update("UPDATE " + outbox + "_schedule SET next_at = next_at - ?, last_at = last_at - ?, since = since - ?"
+            + " WHERE name = 'capped'", outageUs, outageUs, outageUs);
+        try (var beans = disabledApplication(bean)) {
+            beans.getBean(Worker.class).start();
+            await(() -> Collections.frequency(seen, Duration.ofHours(2)) == 3);
+        }
+    }
+
+    @Test
+    void periodMaxNeedsANewerBinaryThanASchedule() {
+        worker.schedule("plain", NIGHTLY, (delivery, tick) -> { });
+        assertEquals(3, Protocol.neededBy(worker.subscribers.values()).version());
+
+        worker.schedule("capped", NIGHTLY, (delivery, tick) -> { }).periodMax(Duration.ofDays(1));
+        assertEquals(new Protocol(4, "subscriber \"capped\" uses periodMax, which needs sendoff 0.1.6 or later"),
+            Protocol.neededBy(worker.subscribers.values()));
+    }
+
+    @Test
+    void aDashDisablesOnlyThatSchedule() {
+        class Disabled {
+            @SendoffSchedule(name = "off", cron = "${report.cron:-}", zone = "Europe/Oslo")
+            void off() {}
+        }
+        try (var beans = application(new Disabled(), true)) {
+            assertFalse(beans.getBean("sendoffListeners", Lifecycle.class).isRunning());
+        }
+
+        var mixed = new Disabled() {
+            @SendoffSchedule(name = "on", cron = "@yearly")
+            void on() {}
+        };
+        try (var beans = disabledApplication(mixed)) {
+            assertEquals(List.of("on"), List.copyOf(beans.getBean(Worker.class).subscribers.keySet()));
+        }
+    }
+
+    @Test
     void anInvalidAnnotationFailsTheStart() {
         Map.of("no field for seconds", new Object() {
             @SendoffSchedule(name = "a", cron = "0 0 3 * * *")
@@ -233,9 +311,13 @@ abstract class ScheduleSuite extends Fixture {
 
     /** It has no JSON mapper, and the test starts its worker. */
     private AnnotationConfigApplicationContext disabledApplication(Object bean) {
+        return application(bean, false);
+    }
+
+    private AnnotationConfigApplicationContext application(Object bean, boolean isEnabled) {
         var beans = new AnnotationConfigApplicationContext();
         beans.getEnvironment().getPropertySources()
-            .addFirst(new MapPropertySource("test", Map.of("sendoff.worker.binary", BINARY, "sendoff.worker.enabled", false)));
+            .addFirst(new MapPropertySource("test", Map.of("sendoff.worker.binary", BINARY, "sendoff.worker.enabled", isEnabled)));
         beans.getBeanFactory().registerSingleton("sendoff", sendoff);
         beans.getBeanFactory().registerSingleton("annotated", bean);
         beans.register(SendoffWorkerAutoConfiguration.class);

@@ -92,6 +92,12 @@ abstract class WorkerSuite extends Fixture {
         return worker.subscribe(name, name, handler);
     }
 
+    private Process launch(Class<?> program) throws IOException {
+        return new ProcessBuilder(System.getProperty("java.home") + "/bin/java", "-XX:TieredStopAtLevel=1",
+            "-cp", System.getProperty("java.class.path"), program.getName(), url, name)
+            .redirectErrorStream(true).redirectOutput(ProcessBuilder.Redirect.DISCARD).start();
+    }
+
     private Message message(Object id) {
         return Message.to(name).id(id);
     }
@@ -648,9 +654,7 @@ abstract class WorkerSuite extends Fixture {
     @CsvSource({"other, 0", "handler, 1"})
     void anExitCountsAsACrashOnlyIfAHandlerCalledIt(String thread, int crashes) throws Exception {
         commitAll(message(thread));
-        Process program = new ProcessBuilder(System.getProperty("java.home") + "/bin/java", "-XX:TieredStopAtLevel=1",
-            "-cp", System.getProperty("java.class.path"), ExitingProgram.class.getName(), url, name)
-            .redirectErrorStream(true).redirectOutput(ProcessBuilder.Redirect.DISCARD).start();
+        Process program = launch(ExitingProgram.class);
         try {
             assertEquals(0, program.waitFor());
         } finally {
@@ -658,6 +662,29 @@ abstract class WorkerSuite extends Fixture {
         }
         await(() -> !jdbc.queryForList("SELECT 1 FROM " + outbox + "_delivery WHERE worker IS NULL").isEmpty());
         assertRows(crashes, outbox + "_delivery WHERE suspicion > 0");
+    }
+
+    @Test
+    void aBusyWorkerStopsAtEverySignal() throws Exception {
+        int rounds = System.getenv().getOrDefault("SENDOFF_TEST_FULL", "").isEmpty() ? 1 : 8;
+        int perRound = 60;
+        for (int round = 0; round < rounds; round++) {
+            commitAll(IntStream.range(round * perRound, (round + 1) * perRound).mapToObj(this::message).toArray(Message[]::new));
+            int before = jdbc.queryForObject("SELECT count(*) FROM invoices", int.class);
+            Process program = launch(BusyProgram.class);
+            try {
+                await(() -> jdbc.queryForObject("SELECT count(*) FROM invoices", int.class) > before);
+                program.destroy();
+                assertTrue(program.waitFor(60, SECONDS));
+            } finally {
+                program.destroyForcibly();
+            }
+            assertRows(0, outbox + "_delivery WHERE worker IS NOT NULL OR attempts > 0 OR suspicion > 0");
+        }
+
+        subscribe(WorkerSuite::bill);
+        worker.drain();
+        assertRows(rounds * perRound, "invoices");
     }
 
     @Test

@@ -15,7 +15,9 @@ import org.springframework.aop.support.AopUtils;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.core.MethodIntrospector;
 import org.springframework.core.annotation.AnnotatedElementUtils;
+import org.springframework.core.env.Environment;
 import org.springframework.core.type.classreading.SimpleMetadataReaderFactory;
+import org.springframework.scheduling.annotation.Scheduled;
 import org.springframework.util.ClassUtils;
 import sendoff.SendoffException;
 
@@ -28,6 +30,10 @@ record DeclaredListener(String bean, Class<?> type, Method method, Annotation op
 
     boolean isSchedule() {
         return options instanceof SendoffSchedule;
+    }
+
+    boolean isDisabled(Environment settings) {
+        return options instanceof SendoffSchedule schedule && settings.resolvePlaceholders(schedule.cron()).equals(Scheduled.CRON_DISABLED);
     }
 
     /** The annotation's name, for errors. */

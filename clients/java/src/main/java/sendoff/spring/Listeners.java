@@ -2,6 +2,7 @@ package sendoff.spring;
 
 import java.time.Duration;
 import java.util.HashSet;
+import java.util.List;
 import java.util.Set;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
@@ -41,7 +42,7 @@ final class Listeners implements SmartInitializingSingleton, SmartLifecycle {
     @Override
     public void afterSingletonsInstantiated() {
         var dependencies = new HashSet<>(Set.of(NAME));
-        for (var found : DeclaredListener.findAll(beans)) {
+        for (var found : enabledListeners()) {
             worker = beans.getBean("sendoffWorker", Worker.class);
             Object bean = beans.getBean(found.bean());
             dependOn(found.bean(), dependencies);
@@ -93,11 +94,15 @@ final class Listeners implements SmartInitializingSingleton, SmartLifecycle {
     }
 
     boolean willRun() {
-        return isEnabled() && !DeclaredListener.findAll(beans).isEmpty();
+        return isEnabled() && !enabledListeners().isEmpty();
     }
 
     boolean isReady() {
         return worker != null && worker.isReady();
+    }
+
+    private List<DeclaredListener> enabledListeners() {
+        return DeclaredListener.findAll(beans).stream().filter(found -> !found.isDisabled(settings)).toList();
     }
 
     private boolean isEnabled() {

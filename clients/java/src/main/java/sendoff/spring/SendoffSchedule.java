@@ -19,7 +19,10 @@ public @interface SendoffSchedule {
     /** Identifies the schedule in the database, so keep it across deploys. */
     String name();
 
-    /** Five fields, such as {@code 0 3 * * MON-FRI}. Unlike in {@code @Scheduled}, there is none for seconds. */
+    /**
+     * Five fields, such as {@code 0 3 * * MON-FRI}. Unlike in {@code @Scheduled}, there is none for seconds.
+     * The value {@code -} disables the schedule.
+     */
     String cron() default "";
 
     /** The zone of {@link #cron}, such as {@code Europe/Oslo}. The default is UTC, not the JVM's zone. */
@@ -27,6 +30,9 @@ public @interface SendoffSchedule {
 
     /** An interval of a second or more. */
     String every() default "";
+
+    /** After an outage, each tick covers at most this long, but at least one scheduled interval. */
+    String periodMax() default "";
 
     boolean transaction() default true;
 

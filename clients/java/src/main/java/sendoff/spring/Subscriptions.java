@@ -55,7 +55,11 @@ record Subscriptions(Worker worker, ApplicationContext context) {
         String zone = resolve(given.zone());
         Assert.state(cron.isEmpty() != every.isEmpty(), "it must have exactly one of cron and every");
         Schedule when = cron.isEmpty() ? Schedule.every(DurationStyle.detectAndParse(every)) : Schedule.cron(cron);
-        return worker.schedule(resolve(given.name()), zone.isEmpty() ? when : when.zone(zone), (delivery, tick) -> handler.apply(delivery));
+        if (!zone.isEmpty()) when = when.zone(zone);
+
+        Subscriber subscriber = worker.schedule(resolve(given.name()), when, (delivery, tick) -> handler.apply(delivery));
+        duration(given.periodMax(), subscriber::periodMax);
+        return subscriber;
     }
 
     private static void count(int value, IntConsumer option) {
