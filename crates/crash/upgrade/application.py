@@ -1,5 +1,6 @@
-"""A worker that records each message in the table `effects`. Its argument is its version, `old` or `new`.
+"""A worker that records each message in the table `effects`.
 
+Its arguments are its version, `old` or `new`, and the release whose features it uses.
 A message may name a fault, which applies until the file `until` exists.
 """
 
@@ -16,6 +17,7 @@ import sendoff
 from database import connect
 
 VERSION = sys.argv[1]
+RELEASE = sys.argv[2]
 FIRST, LONGEST = timedelta(milliseconds=50), timedelta(seconds=1)
 idle: list[Any] = []
 
@@ -85,5 +87,30 @@ def partner(tx: Any, message: sendoff.Message, context: sendoff.Context) -> None
 def report(tx: Any, message: sendoff.Message) -> None:
     record(tx, "report", message.topic.removeprefix("finished."), 0)
 
+
+def clock(tx: Any, tick: "sendoff.Tick") -> None:
+    at = int(tick.at.timestamp())
+    tx.cursor().execute(f"INSERT INTO ticks (since, due, version) VALUES ({int(tick.since.timestamp())}, {at}, '{VERSION}')")
+    if at % 5 == 0 or Path("ticks-fail").exists():
+        raise RuntimeError("a planned failure, so that the next tick takes over this period")
+
+
+def search(tx: Any, message: sendoff.Message, context: sendoff.Context) -> None:
+    values = f"'{message.key}', {message.json()['n']}, '{VERSION}'"
+    tx.cursor().execute(f"INSERT INTO updates (message_key, n, version) VALUES ({values})")
+    misbehave(message, context)
+
+
+def review(tx: Any, message: sendoff.Message) -> None:
+    """Records 0 for the continuation before a batch's repair, and 1 for the one after it."""
+    batch = message.topic.removeprefix("reviewed.")
+    is_repaired = all(result.status == "ok" for result in sendoff.barrier.results(tx, batch))
+    record(tx, "review", batch, int(is_repaired))
+
+
+if RELEASE != "0.1.4":
+    worker.schedule("clock", clock, every=timedelta(seconds=1), backoff_first=FIRST, backoff_max=LONGEST)
+    worker.subscribe("search", "order", search, latest=True, wait=FIRST, backoff_first=FIRST, backoff_max=LONGEST)
+    worker.subscribe("review", "reviewed.*", review)
 
 worker.run()

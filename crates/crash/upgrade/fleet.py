@@ -13,7 +13,8 @@ from database import PATIENCE_SECONDS
 
 
 class Fleet:
-    def __init__(self, version: str, binary: Path, client: Path, url: str, folder: Path) -> None:
+    def __init__(self, version: str, binary: Path, client: Path, url: str, folder: Path, release: str) -> None:
+        self.release = release
         self.version, self.binary, self.folder = version, binary.resolve(), folder
         self.workers: list[subprocess.Popen[bytes]] = []
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith("SENDOFF_")} | {
@@ -31,7 +32,7 @@ class Fleet:
         return json.loads(output.splitlines()[-1])
 
     def start(self, count: int) -> None:
-        command = [sys.executable, "-B", str(Path(__file__).with_name("application.py")), self.version]
+        command = [sys.executable, "-B", str(Path(__file__).with_name("application.py")), self.version, self.release]
         with open(self.folder / f"{self.version}.log", "ab") as log:
             for _ in range(count):
                 self.workers.append(subprocess.Popen(command, env=self.environment, cwd=self.folder, stderr=log))

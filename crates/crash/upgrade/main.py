@@ -8,9 +8,10 @@ from collections import defaultdict
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
+from typing import Any, ClassVar
 
 from database import PATIENCE_SECONDS, connect, query, temporary
 from fleet import Fleet
@@ -22,6 +23,10 @@ PLANNED_FAILURE = re.compile("^ |^Traceback|planned|ended as failed")
 
 @dataclass
 class Scenario:
+    """Uses the features of 0.1.4."""
+
+    OTHER_SUBSCRIBERS: ClassVar[tuple[str, ...]] = ("mailer", "partner", "report")
+
     dialect: str
     folder: Path
     connection: Any
@@ -30,9 +35,7 @@ class Scenario:
     new: Fleet
 
     def run(self) -> None:
-        serial = "INTEGER" if self.dialect == "sqlite" else "SERIAL"
-        columns = "subscriber TEXT, message_key TEXT, n INTEGER, version TEXT"
-        self.rows(f"CREATE TABLE effects (id {serial} PRIMARY KEY, {columns})")
+        self.create("effects", "subscriber TEXT, message_key TEXT, n INTEGER")
         self.start(self.old, 2)
         with self.traffic.flowing():
             self.upgrade()
@@ -51,7 +54,7 @@ class Scenario:
         self.wait_for_work(old)
         self.start(new, 2)
         self.traffic.send_batch("mixed")
-        self.wait_for_work(old, new)
+        self.run_side_by_side()
         assert old.relays() == relays, "an old relay ended during the upgrade"
         old.stop()
         self.wait_for_lanes(new)
@@ -61,7 +64,7 @@ class Scenario:
         old, new = self.old, self.new
         # The versions run side by side again, but this time the new one had the lanes first.
         self.start(old, 1)
-        self.wait_for_work(old, new)
+        self.run_side_by_side()
         old.stop()
         self.block(new, "rollback")
         self.traffic.send("mail", ["hung"] * 5, fault="hang", until="killed")
@@ -99,12 +102,15 @@ class Scenario:
         # Two keys of five messages, the message that was sent during the pause, and the batch's continuation.
         self.wait("the blocked messages are applied", lambda: self.count(blocked) >= 12)
 
+    def run_side_by_side(self) -> None:
+        self.wait_for_work(self.old, self.new)
+
     def check_commands(self, fleet: Fleet, name: str) -> None:
         status = fleet.command("status")
         assert status["quarantined"] == 1 and status["held"] >= 8, status
         subscribers = fleet.command("subscribers list")["subscribers"]
         quarantined = {subscriber["name"]: subscriber["quarantined"] for subscriber in subscribers}
-        assert quarantined == {"ledger": 1, "mailer": 0, "partner": 0, "report": 0}, subscribers
+        assert quarantined == {"ledger": 1} | dict.fromkeys(self.OTHER_SUBSCRIBERS, 0), subscribers
         messages = fleet.command(f"messages list --subscriber ledger --key rejected-{name}")["messages"]
         assert [message["state"] for message in messages] == ["quarantined", *["held"] * 4], messages
 
@@ -115,6 +121,10 @@ class Scenario:
         for line in applied.keys() | self.traffic.sent.keys():
             sent = self.traffic.sent[line]
             assert applied[line] == list(range(sent)), f"{line} was sent {sent} messages, and applied {applied[line]}"
+
+    def create(self, table: str, columns: str) -> None:
+        serial = "INTEGER" if self.dialect == "sqlite" else "SERIAL"
+        self.rows(f"CREATE TABLE {table} (id {serial} PRIMARY KEY, {columns}, version TEXT)")
 
     def start(self, fleet: Fleet, count: int) -> None:
         fleet.start(count)
@@ -150,17 +160,93 @@ class Scenario:
         return query(self.connection, sql if self.dialect == "postgres" else sql.replace("sendoff.", "sendoff_"))
 
 
-def check(dialect: str, old_paths: tuple[Path, Path], new_paths: tuple[Path, Path]) -> None:
+class ScenarioWithSchedules(Scenario):
+    """Adds the features of 0.1.5: a schedule, `latest` and `barrier retry`."""
+
+    OTHER_SUBSCRIBERS = (*Scenario.OTHER_SUBSCRIBERS, "clock", "search", "review")
+
+    def run(self) -> None:
+        self.create("ticks", "since BIGINT, due BIGINT")
+        self.create("updates", "message_key TEXT, n INTEGER")
+        super().run()
+        self.check_ticks()
+        self.check_updates()
+
+    def block(self, fleet: Fleet, name: str) -> None:
+        """Also leaves a failing tick, and two batches that have ended with a failure."""
+        self.wait_for_tick_and_update(fleet)
+        super().block(fleet, name)
+
+        for operator in (self.old, self.new):
+            self.traffic.send_batch_to_repair(f"repair-{name}-by-{operator.version}")
+        self.wait_for_reviews(name, 2)
+
+        (self.folder / "ticks-fail").touch()
+        self.wait("a tick fails", lambda: self.count("sendoff.outbox_delivery WHERE subscriber = 'clock' AND attempts > 0") > 0)
+
+    def unblock(self, fleet: Fleet, name: str) -> None:
+        (self.folder / "ticks-fail").unlink()
+        self.wait_for_tick_and_update(fleet)
+
+        for operator in (self.old, self.new):
+            batch = f"repair-{name}-by-{operator.version}"
+            (self.folder / batch).touch()
+            operator.command(f"barrier retry {batch}")
+        self.wait_for_reviews(name, 4)
+        super().unblock(fleet, name)
+
+    def run_side_by_side(self) -> None:
+        super().run_side_by_side()
+
+        # Both versions compete for these ticks.
+        failing = self.folder / "ticks-fail"
+        was_failing = failing.exists()
+        failing.unlink(missing_ok=True)
+        before = self.count("ticks")
+        self.wait("the schedule ticks beside both versions", lambda: self.count("ticks") >= before + 5)
+        if was_failing:
+            failing.touch()
+
+    def wait_for_reviews(self, name: str, count: int) -> None:
+        reviews = f"effects WHERE subscriber = 'review' AND message_key LIKE 'repair-{name}-%'"
+        self.wait(f"the batches have continued {count} times", lambda: self.count(reviews) >= count)
+
+    def wait_for_tick_and_update(self, fleet: Fleet) -> None:
+        sources = [f"{table} WHERE version = '{fleet.version}'" for table in ("ticks", "updates")]
+        before = {source: self.count(source) for source in sources}
+        what = f"{fleet.version} workers run a tick and an update"
+        self.wait(what, lambda: all(self.count(source) > before[source] for source in sources))
+
+    def check_ticks(self) -> None:
+        periods = self.rows("SELECT since, due FROM ticks ORDER BY id")
+        for (_, previous), (since, due) in pairwise(periods):
+            assert previous == since < due, f"the periods have a gap or an overlap at {previous}: {periods}"
+
+    def check_updates(self) -> None:
+        applied = defaultdict(list)
+        for key, n in self.rows("SELECT message_key, n FROM updates ORDER BY id"):
+            applied[key].append(n)
+
+        orders = self.traffic.orders()
+        for key, sent in orders.items():
+            is_in_order = all(earlier < later for earlier, later in pairwise(applied[key]))
+            assert is_in_order and applied[key][-1:] == [sent - 1], f"{key} had {sent} updates, and applied {applied[key]}"
+        assert self.count("updates") < sum(orders.values()), "no update was superseded"
+
+
+def check(dialect: str, release: str, old_paths: tuple[Path, Path], new_paths: tuple[Path, Path]) -> None:
     began = time.monotonic()
     with ExitStack() as stack:
         folder = Path(stack.enter_context(TemporaryDirectory()))
         url = stack.enter_context(temporary(dialect, folder))
-        old, new = Fleet("old", *old_paths, url, folder), Fleet("new", *new_paths, url, folder)
+        old = Fleet("old", *old_paths, url, folder, release)
+        new = Fleet("new", *new_paths, url, folder, release)
         stack.callback(old.kill)
         stack.callback(new.kill)
         old.command("migrate")
         reader, sender = (stack.enter_context(closing(connect(url))) for _ in range(2))
-        scenario = Scenario(dialect, folder, reader, Traffic(sender), old, new)
+        kind = Scenario if release == "0.1.4" else ScenarioWithSchedules
+        scenario = kind(dialect, folder, reader, Traffic(sender), old, new)
         try:
             scenario.run()
         except Exception:
@@ -176,9 +262,10 @@ def check(dialect: str, old_paths: tuple[Path, Path], new_paths: tuple[Path, Pat
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--release", required=True, help="the old version's number")
     for flag in ("--old", "--new"):
         parser.add_argument(flag, nargs=2, type=Path, required=True, metavar=("BINARY", "CLIENT"))
     parser.add_argument("dialects", nargs="*", default=["postgres", "mysql", "sqlite"])
     arguments = parser.parse_args()
     for chosen in arguments.dialects:
-        check(chosen, arguments.old, arguments.new)
+        check(chosen, arguments.release, arguments.old, arguments.new)

@@ -34,6 +34,14 @@ class Traffic:
             self._connection.commit()
             self.sent["report", name] = 1
 
+    def send_batch_to_repair(self, name: str) -> None:
+        """Its first member is rejected until the file `name` exists. It continues before and after the repair."""
+        with self._lock:
+            messages = self._messages("entry", [f"{name}-{n}" for n in range(5)], {"fault": "reject", "until": name})
+            barrier.fan_out(self._connection, name, messages, continue_with=f"reviewed.{name}")
+            self._connection.commit()
+            self.sent["review", name] = 2
+
     @contextmanager
     def flowing(self) -> Iterator[None]:
         stopped = threading.Event()
@@ -53,6 +61,11 @@ class Traffic:
             finally:
                 stopped.set()
                 sender.result()
+
+    def orders(self) -> dict[str, int]:
+        """The number of messages of each key of the topic `order`."""
+        keys = {key for _, key in self.sent if all(self.sent[subscriber, key] for subscriber in SUBSCRIBERS["order"])}
+        return {key: self.sent["ledger", key] for key in keys}
 
     def _unapplied(self) -> int:
         with self._lock:

@@ -2,6 +2,7 @@
 //! content.
 
 mod restore;
+mod schedules;
 mod wal;
 mod worker;
 

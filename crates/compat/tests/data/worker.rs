@@ -13,30 +13,36 @@ use tokio::sync::watch;
 
 use super::{counts, restore};
 
-const RELEASE: &str = "0.1.4";
+const RELEASES: [&str; 2] = ["0.1.4", "0.1.5"];
 /// The retry is due by then.
 const AGE: Duration = Duration::from_hours(1);
 
 #[tokio::test]
 async fn deliveries_on_sqlite_are_finished() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("store.db");
-    restore::load_sqlite(&path, RELEASE, "worker-sqlite.sql", AGE);
-    finish(&format!("sqlite:{}", path.display())).await;
+    for release in RELEASES {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("store.db");
+        restore::load_sqlite(&path, release, "worker-sqlite.sql", AGE);
+        finish(&format!("sqlite:{}", path.display())).await;
+    }
 }
 
 #[tokio::test]
 async fn deliveries_on_postgres_are_finished() {
-    let url = fresh_database().unwrap();
-    restore::load_postgres(&url, RELEASE, "worker-postgres.sql", AGE).await;
-    finish(&url).await;
+    for release in RELEASES {
+        let url = fresh_database().unwrap();
+        restore::load_postgres(&url, release, "worker-postgres.sql", AGE).await;
+        finish(&url).await;
+    }
 }
 
 #[tokio::test]
 async fn deliveries_on_mysql_are_finished() {
-    let url = fresh_mysql_database().unwrap();
-    restore::load_mysql(&url, RELEASE, "worker-mysql.sql", AGE);
-    finish(&url).await;
+    for release in RELEASES {
+        let url = fresh_mysql_database().unwrap();
+        restore::load_mysql(&url, release, "worker-mysql.sql", AGE);
+        finish(&url).await;
+    }
 }
 
 async fn finish(url: &str) {
