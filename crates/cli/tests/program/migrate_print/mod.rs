@@ -10,6 +10,7 @@ mod tools;
 use std::process::Command;
 
 use database::{Database, Kind, ROOT};
+use sendoff_conformance::servers::{MYSQL_URL, POSTGRES_URL};
 
 use crate::program::folder::{Folder, Process};
 
@@ -29,6 +30,23 @@ fn the_schema_folder_is_current() {
         }
         assert!(!files.concat().contains("${"), "Flyway and Liquibase would see a placeholder");
     }
+}
+
+#[test]
+fn the_current_schema_files_match_migrated_databases() {
+    let folder = Folder::new();
+    let script = r#""$0"/scripts/write-current-schema "$1" new && diff -ru "$0"/crates/stores/current-schema new"#;
+    let mut command = Command::new("bash");
+    command.args(["-c", script, ROOT, env!("CARGO_BIN_EXE_sendoff")]).current_dir(folder.path(""));
+    command.env(POSTGRES_URL, Database::new(Kind::Postgres).url);
+    command.env(MYSQL_URL, Database::new(Kind::MySql).url);
+
+    let output = Process::spawn(command).wait();
+    assert_eq!(
+        output.code, 0,
+        "{}{}\nregenerate the files as CONTRIBUTING.md says",
+        output.out, output.err
+    );
 }
 
 #[test]
