@@ -89,6 +89,15 @@ impl Store {
         self.backend.check_schema().await.map_err(|error| self.explain(error))
     }
 
+    /// The writer, acker and coordinator roles cannot read the schema's version. For them, the command's
+    /// own statement reports any real problem.
+    pub(crate) async fn check_schema_if_allowed(&self) -> Result<(), Error> {
+        match self.check_schema().await {
+            Err(error) if error.kind() == ErrorKind::Denied => Ok(()),
+            checked => checked,
+        }
+    }
+
     /// Returns the active pauses, or none if the store does not support them.
     pub(crate) async fn active_pauses(&self) -> Result<Vec<PauseStatus>, Error> {
         pauses::list(self).await.map_err(|error| self.explain(error))

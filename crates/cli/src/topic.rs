@@ -1,15 +1,10 @@
 //! Checks the topic patterns that an operator types.
 
-use crate::output::shown;
+use sendoff::message::TopicPattern;
 
-/// Only warns, because a topic may contain a literal `*`.
+/// An invalid pattern is left for the command to refuse.
 pub(crate) fn warn_of_literal_wildcard(pattern: Option<&str>) {
-    if let Some(pattern) = pattern
-        && pattern.split('.').any(|token| token.len() > 1 && token.contains(['*', '>']))
-    {
-        tracing::warn!(
-            "in {} a wildcard inside a token matches literally; write orders.* or orders.>",
-            shown(pattern)
-        );
+    if let Some(Ok(pattern)) = pattern.map(str::parse::<TopicPattern>) {
+        pattern.log_warning();
     }
 }

@@ -14,7 +14,7 @@ use sendoff_core::consumer::{
 use sendoff_core::inbox::{ConsumerName, DeliveryQuery, InboxAdmin, WhichDelivery};
 use sendoff_core::memory::MemoryStore;
 use sendoff_core::store::Which;
-use sendoff_core::{Consumer, Error, ErrorKind, Message, Result};
+use sendoff_core::{Consumer, Error, ErrorKind, Message, PublishError, Result};
 use tokio::time::{Instant, sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -254,5 +254,36 @@ async fn an_outage_is_reported_and_costs_no_attempts() {
         assert!(rounds.len() < 2_000, "{} calls during the outage", rounds.len());
         rounds.dedup();
         assert!(rounds.windows(2).all(|pair| pair[1] - pair[0] >= pause));
+    }
+}
+
+#[derive(Debug)]
+struct Forwarding(PublishError);
+
+#[async_trait]
+impl Step for Forwarding {
+    async fn handle(&self, _: &ConsumerName, _: &Message) -> Result<Handled, StepError> {
+        Err(StepError::Handler(HandlerError::unpublished(self.0.clone())))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_message_is_quarantined_with_its_targets_reason() {
+    for (error, reason) in [
+        (PublishError::too_large("413"), "too_large"),
+        (PublishError::permanent("422"), "permanent"),
+    ] {
+        let broker = Arc::new(Broker::default());
+        broker.send(Message::builder("test", "orders").build().unwrap());
+
+        let name = ConsumerName::new("test").unwrap();
+        let store = Arc::new(MemoryStore::new());
+        let step = Arc::new(Forwarding(error));
+        let consumer =
+            Consumer::new(&name, broker, store.clone(), step, ConsumerSettings::default());
+        consumer.unwrap().run(sleep(SECOND * 60)).await.unwrap();
+
+        let query = DeliveryQuery { rows_max: 1, ..DeliveryQuery::default() };
+        assert_eq!(store.quarantined_deliveries(&query).await.unwrap()[0].reason, reason);
     }
 }

@@ -44,6 +44,10 @@ impl Reader {
         Self { runtime, store, snapshot: OnceCell::new() }
     }
 
+    pub(crate) fn barrier_operations_max(&self) -> Option<usize> {
+        self.store.barrier_operations_max()
+    }
+
     fn requests(&self) -> &mpsc::Sender<Request> {
         let begin = || {
             let (requests, queue) = mpsc::channel(1);

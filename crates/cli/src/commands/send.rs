@@ -5,7 +5,7 @@ mod due;
 mod line_reader;
 mod lines;
 
-use sendoff::{Error, ErrorKind, Headers, Message, Outbox, Result};
+use sendoff::{Error, Headers, Message, Outbox, Result};
 use serde_json::json;
 
 use crate::arguments::SendArguments;
@@ -88,11 +88,7 @@ pub(crate) async fn run(
     // Validate the message before opening the store or reading the body.
     envelope.message(Vec::new())?;
     let store = Store::open(configuration, false)?;
-    match store.check_schema().await {
-        // A send-only role cannot read the schema version. The send reports any real problem.
-        Err(error) if error.kind() == ErrorKind::Denied => {}
-        checked => checked?,
-    }
+    store.check_schema_if_allowed().await?;
     if arguments.lines {
         return lines::send(&store, envelope, arguments, format).await;
     }

@@ -181,3 +181,38 @@ fn commands_work_without_optional_capabilities_or_name_the_missing_one() {
         assert_eq!(output.status.code(), Some(2));
     }
 }
+
+#[test]
+fn reconcile_acknowledges_what_fits_and_reports_whether_more_remain() {
+    const RECOVER: &str = "
+        function on_message()
+          if native.barrier.status('b') == nil then
+            native.barrier.create({ id = 'b', members = (native.bucket.In.list('')) })
+          end
+          local count, more = native.barrier.reconcile('b', { bucket = 'In', member = function(key) return key end })
+          print(`acknowledged {count}, more {more}, pending {native.barrier.status('b').pending}`)
+          if more then native.queue.send('recover', {}) end
+        end";
+
+    let fixture = Fixture::new();
+    let settings = fs::read_to_string(fixture.path("host.toml")).unwrap();
+    let settings = settings
+        .replace("wall_ms = 3000", "wall_ms = 60000")
+        .replace(r#""folder:buckets/In""#, "{ url = 'folder:buckets/In', events = false }");
+    fs::write(fixture.path("host.toml"), settings).unwrap();
+    fs::write(fixture.path("scripts/router.lua"), "function on_route() return 'recover' end")
+        .unwrap();
+    fs::write(fixture.path("scripts/recover.lua"), RECOVER).unwrap();
+    fs::create_dir_all(fixture.path("buckets/In")).unwrap();
+    for number in 0..19 {
+        fs::write(fixture.path(&format!("buckets/In/{number}")), "{}").unwrap();
+    }
+
+    let _host = fixture.start();
+    fixture.answer(&["send", "--store", &fixture.url, "--topic", "acme.x", "{}"]);
+
+    // The creation uses one of the first call's ten operations. The rest fill the second call exactly.
+    for line in ["acknowledged 9, more true, pending 10", "acknowledged 10, more nil, pending 0"] {
+        fixture.wait(line, || fixture.log().contains(line));
+    }
+}

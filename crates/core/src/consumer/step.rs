@@ -14,6 +14,7 @@ use crate::error::{Error, ErrorKind};
 use crate::inbox::ConsumerName;
 use crate::message::Message;
 use crate::publisher::{Permanent, PublishClass, PublishError, is_permanent};
+use crate::store::QuarantineReason;
 use crate::store::delivery::MemberResult;
 
 /// Handles a message in one transaction: begins it, admits the message, runs the handler unless the
@@ -207,6 +208,12 @@ impl HandlerError {
     /// The pause of an [`unavailable`](Self::unavailable) error.
     pub(crate) fn pause(&self) -> Option<Duration> {
         self.find::<Unavailable>().map(|error| error.pause)
+    }
+
+    /// The reason to store if this error is permanent.
+    pub(crate) fn quarantine_reason(&self) -> QuarantineReason {
+        let from_target = self.find::<PublishError>().and_then(PublishError::quarantine_reason);
+        from_target.unwrap_or(QuarantineReason::Permanent)
     }
 
     pub(crate) fn is_undecodable(&self) -> bool {

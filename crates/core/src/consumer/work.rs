@@ -111,7 +111,7 @@ impl Executor {
                 }
             }
             Ok(Err(StepError::Handler(error))) if error.is_permanent() => {
-                self.send_to_quarantine(work, QuarantineReason::Permanent, error.to_string()).await
+                self.send_to_quarantine(work, error.quarantine_reason(), error.to_string()).await
             }
             Ok(Err(StepError::Handler(error))) => {
                 let text = clean_error(&error.to_string());

@@ -37,6 +37,30 @@ impl TopicPattern {
         &self.0
     }
 
+    /// Explains the syntax if the pattern has what only looks like a wildcard, as in `orders*` or
+    /// `orders.#`. Such a pattern is valid, because a topic may contain those characters.
+    #[must_use]
+    pub fn warning(&self) -> Option<String> {
+        let token = self.0.split('.').find(|token| match *token {
+            "*" | ">" => false,
+            _ => *token == "+" || token.contains(['*', '>']) || token.ends_with(['#', '%']),
+        })?;
+
+        Some(format!(
+            "in the pattern {:?}, {token:?} matches literally; write orders.* for one more token, \
+             or orders.> for one or more",
+            self.0
+        ))
+    }
+
+    /// Logs the [warning](Self::warning), if there is one.
+    #[doc(hidden)]
+    pub fn log_warning(&self) {
+        if let Some(warning) = self.warning() {
+            tracing::warn!(event = "literal_wildcard", pattern = self.as_str(), "{warning}");
+        }
+    }
+
     /// Returns whether `topic` matches.
     #[must_use]
     pub fn matches(&self, topic: &str) -> bool {

@@ -279,6 +279,7 @@ impl<R> RelayBuilder<R> {
     }
 
     fn checked(self) -> Result<Parts> {
+        self.0.settings.warn_of_patterns();
         self.0.checked()
     }
 }

@@ -3,9 +3,16 @@
 //! The script host has released this grammar, so an expression must keep its meaning. The crate `croner` ends the
 //! weekdays `1/2` before Sunday, and can lose a run when the clocks skip to midnight.
 
+use std::num::NonZeroUsize;
+
 use jiff::civil::{Date, Time};
 
 use crate::error::{Error, Result};
+
+const OPERATION: &str = "parsing a cron expression";
+
+/// Stands for `L` among the days of the month, which start at 1.
+const LAST_DAY: i8 = 0;
 
 /// The values of one field, as bits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +37,8 @@ struct Fields {
 #[derive(Debug, Clone, Eq)]
 pub(super) struct Expression {
     pub(super) text: String,
+    /// Why the expression probably does not do what its author meant.
+    pub(super) warning: Option<String>,
     fields: Fields,
 }
 
@@ -56,6 +65,7 @@ impl Expression {
                 if parts.len() > 5 { "; there is no field for seconds or years" } else { "" };
             return Err(invalid(format!("expected 5 fields, found {}{hint}", parts.len())));
         };
+
         let Values(week) = WEEKDAY.parse(weekdays)?;
         let fields = Fields {
             minutes: MINUTE.parse(minutes)?,
@@ -66,7 +76,12 @@ impl Expression {
             weekdays: Values((week | week >> 7) & 0x7f),
             either_day: !days.starts_with('*') && !weekdays.starts_with('*'),
         };
-        Ok(Self { text, fields })
+
+        let warning = [MINUTE, HOUR, DAY, MONTH, WEEKDAY]
+            .iter()
+            .zip(parts)
+            .find_map(|(field, part)| field.long_step_warning(part));
+        Ok(Self { text, warning, fields })
     }
 
     pub(super) fn has_every_hour(&self) -> bool {
@@ -75,8 +90,9 @@ impl Expression {
 
     pub(super) fn has_date(&self, date: Date) -> bool {
         let Fields { days, months, weekdays, either_day, .. } = self.fields;
-        let (by_day, by_weekday) =
-            (days.has(date.day()), weekdays.has(date.weekday().to_sunday_zero_offset()));
+        let by_day = days.has(date.day()) || (days.has(LAST_DAY) && date == date.last_of_month());
+        let by_weekday = weekdays.has(date.weekday().to_sunday_zero_offset());
+
         months.has(date.month())
             && if either_day { by_day || by_weekday } else { by_day && by_weekday }
     }
@@ -90,6 +106,7 @@ impl Expression {
     }
 }
 
+#[derive(PartialEq)]
 struct Field {
     title: &'static str,
     min: usize,
@@ -116,14 +133,68 @@ const WEEKDAY: Field = Field {
 
 impl Field {
     fn parse(&self, text: &str) -> Result<Values> {
+        let mut bits = 0;
+        for item in text.split(',') {
+            bits |= self.item(item).ok_or_else(|| self.error(text, item))?;
+        }
+        Ok(Values(bits))
+    }
+
+    /// The number of different values. Sunday has two numbers.
+    fn cycle(&self) -> usize {
+        if *self == WEEKDAY { 7 } else { self.max - self.min + 1 }
+    }
+
+    fn error(&self, text: &str, item: &str) -> Error {
         let Self { title, min, max, .. } = self;
-        let bits = text.split(',').try_fold(0, |bits, item| Some(bits | self.item(item)?));
-        bits.map(Values).ok_or_else(|| {
-            invalid(format!("the {title} {text:?} is outside the range {min} to {max}, or is not a value, range, list or step"))
-        })
+        match self.as_list(item) {
+            Some(list) => Error::invalid(
+                OPERATION,
+                format!("the {title} {item:?} is a range that runs backwards"),
+            )
+            .advice(format!("a range cannot wrap around, so write {list}")),
+            None => invalid(format!(
+                "the {title} {text:?} is outside the range {min} to {max}, or is not a value, range, list or step"
+            )),
+        }
+    }
+
+    /// Writes a range that wraps around, such as `22-2`, as a list with the same meaning.
+    fn as_list(&self, item: &str) -> Option<String> {
+        let (range, step) = item.split_once('/').unwrap_or((item, "1"));
+        let step = step.parse::<NonZeroUsize>().ok()?.get();
+        let (first, last) = range.split_once('-')?;
+        let from = self.value(first, self.min)?;
+        let to = self.value(last, self.min)?;
+
+        if step == 1 && self.names.is_empty() {
+            return Some(format!("{from}-{},{}-{to}", self.max, self.min));
+        }
+
+        let values = (from..self.min + self.cycle()).chain(self.min..=to).step_by(step);
+        let names = values.map(|value| {
+            self.names.get(value - self.min).map_or_else(|| value.to_string(), ToString::to_string)
+        });
+        Some(Vec::from_iter(names).join(","))
+    }
+
+    /// A step does not carry over into the next field, so `*/90` in the minutes runs every hour.
+    fn long_step_warning(&self, text: &str) -> Option<String> {
+        let step_of = |item: &str| item.split_once('/')?.1.parse::<usize>().ok();
+        let item = text.split(',').find(|item| step_of(item) > Some(self.cycle()))?;
+
+        Some(format!(
+            "the {} {item:?} matches only its first value, because a step starts again after {} values",
+            self.title,
+            self.cycle()
+        ))
     }
 
     fn item(&self, item: &str) -> Option<u64> {
+        if *self == DAY && item.eq_ignore_ascii_case("L") {
+            return Some(1 << LAST_DAY);
+        }
+
         let (range, step) = match item.split_once('/') {
             Some((range, step)) => (range, Some(step.parse().ok().filter(|step| *step > 0)?)),
             None => (item, None),
@@ -147,5 +218,5 @@ impl Field {
 }
 
 fn invalid(what: String) -> Error {
-    Error::invalid("parsing a cron expression", what).advice("example: */15 8-18 * * MON-FRI")
+    Error::invalid(OPERATION, what).advice("example: */15 8-18 * * MON-FRI")
 }

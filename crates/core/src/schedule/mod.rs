@@ -40,6 +40,7 @@ impl Schedule {
     /// Parses five fields: minute, hour, day of the month, month and day of the week. The zone is UTC.
     ///
     /// A field is `*`, a number or name (`MON`, `JAN`), a range or a list, with an optional step (`*/15`).
+    /// `L` as a day of the month is its last day.
     /// If neither day field starts with `*`, either may match. `@daily` and its relatives are accepted too.
     ///
     /// # Errors
@@ -82,6 +83,15 @@ impl Schedule {
                     .advice("use an IANA name, such as Europe/Oslo")
             })?;
         Ok(Self(Times::Cron(expression, zone)))
+    }
+
+    /// Why the schedule probably does not run when its author meant, as with `*/90 * * * *`.
+    #[must_use]
+    pub fn warning(&self) -> Option<&str> {
+        match &self.0 {
+            Times::Cron(expression, _) => expression.warning.as_deref(),
+            Times::Every { .. } => None,
+        }
     }
 
     /// The first tick that is later than this time. `None` if its date never comes.

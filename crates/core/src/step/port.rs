@@ -149,6 +149,11 @@ pub trait StepStore: fmt::Debug + Send + Sync + 'static {
     /// If the database fails.
     async fn sweep_items(&self, rows_max: u32) -> Result<u64>;
 
+    /// The most barrier operations that one step may have. The default is `None`, for no limit.
+    fn barrier_operations_max(&self) -> Option<usize> {
+        None
+    }
+
     /// The outbox that steps send to. A host needs it to discard events that a newer upload has
     /// superseded, and to notice discarded writes. The default is `None`.
     fn outbox_admin(&self) -> Option<&dyn OutboxAdmin> {

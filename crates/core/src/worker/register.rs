@@ -6,8 +6,10 @@ use super::setup::Setup;
 use super::ticks::Ticker;
 use super::upgrade;
 use crate::error::Result;
+use crate::message::TopicPattern;
 use crate::relay::Routes;
 use crate::relay::subscribers::listing;
+use crate::schedule::Schedule;
 use crate::store::delivery::{Listing, Subscribers, TargetsOf};
 use crate::store::{LiveRelay, RelayId};
 
@@ -51,6 +53,23 @@ pub(super) async fn guess_relays(
         registry.topics.extend(guess.topics);
     }
     Ok(())
+}
+
+/// Warns of valid patterns and cron expressions that probably do not match what the user meant.
+pub(super) fn warn_of_mistakes(setup: &Setup) {
+    setup.settings.warn_of_patterns();
+
+    for subscriber in &setup.subscribers {
+        subscriber.topics.iter().for_each(TopicPattern::log_warning);
+
+        if let Some(warning) = subscriber.schedule.as_ref().and_then(Schedule::warning) {
+            tracing::warn!(
+                event = "cron_step_too_long",
+                subscriber = subscriber.name.as_str(),
+                "{warning}; give the schedule an interval instead"
+            );
+        }
+    }
 }
 
 pub(super) fn warn_of_other_targets(setup: &Setup, relays: &[LiveRelay]) {

@@ -22,9 +22,14 @@ pub(super) async fn unwanted(setup: &Setup, all: &Subscribers) -> Result<()> {
             .then_some(Transition::FreeKey)
     };
     deliveries(setup, &reconsider).await?;
-    let (admin, mut filter) = (setup.store.outbox_admin(), MessageFilter::default());
-    (filter.quarantined, filter.error, filter.rows_max) =
-        (true, Some(NO_SUBSCRIBER.to_owned()), PAGE);
+
+    // The filter names no reason, because releases up to 0.1.5 stored these messages as `permanent`.
+    let mut filter = MessageFilter::default();
+    filter.quarantined = true;
+    filter.error = Some(NO_SUBSCRIBER.to_owned());
+    filter.rows_max = PAGE;
+
+    let admin = setup.store.outbox_admin();
     loop {
         let page = admin.browse(&filter).await?;
         let taken = Vec::from_iter(

@@ -67,6 +67,12 @@ fn invalid_schedules_are_refused() {
         "*/0 * * * *",
         "MON * * * *",
         "@reboot",
+        "L * * * *",
+        "* * * * L",
+        "* * L-1 * *",
+        "* * 1-L * *",
+        "* * L/2 * *",
+        "* 22-2/0 * * *",
     ] {
         assert!(Schedule::cron(cron).is_err(), "{cron}");
     }
@@ -77,4 +83,44 @@ fn invalid_schedules_are_refused() {
     let is_valid =
         [999, 1_000, year, year + 1].map(|ms| Schedule::every(Duration::from_millis(ms)).is_ok());
     assert_eq!(is_valid, [false, true, true, false]);
+}
+
+#[test]
+fn l_is_the_last_day_of_each_month() {
+    for (cron, dates) in [
+        ("0 0 L * *", "2023-12-31 2024-01-31 2024-02-29 2024-03-31 2024-04-30"),
+        ("0 0 l FEB *", "2023-02-28 2024-02-29 2025-02-28"),
+        ("0 0 30,L * *", "2025-02-28 2025-03-30 2025-03-31 2025-04-30 2025-05-30"),
+        ("0 0 L * MON", "2025-01-27 2025-01-31 2025-02-03"),
+    ] {
+        let midnight = |date| format!("{date}T00:00:00Z").parse().unwrap();
+        let times: Vec<Timestamp> = dates.split(' ').map(midnight).collect();
+        check(&Schedule::cron(cron).unwrap(), times[0], &times[1..]);
+    }
+}
+
+#[test]
+fn the_error_for_a_backward_range_gives_a_valid_list() {
+    for (template, range, list) in [
+        ("0 _ * * *", "22-2", "22-23,0-2"),
+        ("0 12,_ * * *", "21-4/2", "21,23,1,3"),
+        ("0 0 _ * *", "28-3", "28-31,1-3"),
+        ("0 0 1 _ *", "NOV-FEB", "NOV,DEC,JAN,FEB"),
+        ("0 0 * * _", "FRI-MON", "FRI,SAT,SUN,MON"),
+        ("0 0 * * _", "7-1", "SUN,MON"),
+    ] {
+        let error = Schedule::cron(&template.replace('_', range)).unwrap_err().to_string();
+        assert!(error.contains(range) && error.ends_with(&format!("write {list}")), "{error}");
+        Schedule::cron(&template.replace('_', list)).unwrap();
+    }
+}
+
+#[test]
+fn only_a_step_longer_than_its_field_gets_a_warning() {
+    for cron in ["*/61 * * * *", "0 1,2/36 * * *", "0 0 */45 * *", "0 0 1 */18 *", "0 0 * * */8"] {
+        assert!(Schedule::cron(cron).unwrap().warning().is_some(), "{cron}");
+    }
+    for cron in ["*/60 */24 */31 */12 */7", "*/45 * * * *", "@daily"] {
+        assert_eq!(Schedule::cron(cron).unwrap().warning(), None, "{cron}");
+    }
 }

@@ -51,6 +51,11 @@ impl Draft {
         self.known_answers.get(self.acts.len())
     }
 
+    /// Whether the store could commit this call with one more barrier operation.
+    pub(crate) fn has_room_for_operation(&self) -> bool {
+        self.reader.barrier_operations_max().is_none_or(|limit| self.acts.len() < limit)
+    }
+
     /// Creates a barrier.
     pub(crate) fn create(&mut self, plan: Plan) -> Result<Answer<Created>, HostError> {
         let now = self.clock.now();

@@ -318,7 +318,8 @@ impl Handler {
 fn bucket_error(error: sendoff_core::Error) -> PublishError {
     use sendoff_core::ErrorKind;
     match error.kind() {
-        ErrorKind::Invalid | ErrorKind::TooLarge => PublishError::permanent(error.to_string()),
+        ErrorKind::Invalid => PublishError::permanent(error.to_string()),
+        ErrorKind::TooLarge => PublishError::too_large(error.to_string()),
         // A bucket outage does not use up an attempt.
         ErrorKind::Unreachable | ErrorKind::Timeout | ErrorKind::DiskFull | ErrorKind::ReadOnly => {
             PublishError::unreachable(error.to_string())

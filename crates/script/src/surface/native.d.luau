@@ -233,7 +233,7 @@ declare native: {
     reconcile: (
       id: string,
       options: { bucket: string, prefix: string?, member: (key: string) -> (string?, Outcome?) }
-    ) -> number,
+    ) -> (number, boolean?),
   },
   db: {
     get: (key: string) -> (any, string?),

@@ -257,8 +257,12 @@ native.barrier.pending = function(id)
   return outcomes(id, nil, "pending")
 end
 
+local has_room = native.barrier._has_room
+native.barrier._has_room = nil
+
 -- Acknowledges what lies in a bucket and whose event was lost: `options.member(key)` gives the member
--- that a key is about, and its outcome.
+-- that a key is about, and its outcome. There is a second result only if more remain, because scripts
+-- pass the count straight to other functions.
 native.barrier.reconcile = function(id, options)
   if type(options) ~= "table" or type(options.member) ~= "function" or type(options.bucket) ~= "string" then
     raise("invalid", "barrier.reconcile(id, { bucket = name, prefix = text, member = function(key) ... end })")
@@ -278,6 +282,10 @@ native.barrier.reconcile = function(id, options)
       if member ~= nil then
         local _, known = member_of(id, member)
         if known == "pending" then
+          if not has_room() then
+            native.log("warn", `barrier.reconcile: more remain after {acked}; run it again in another call`)
+            return acked, true
+          end
           native.barrier.ack(id, member, outcome)
           acked += 1
         end

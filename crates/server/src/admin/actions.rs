@@ -201,7 +201,12 @@ impl Service {
                 Done::Resolved(self.resolve(*resolution, which).await?)
             }
             Action::Pause(which) => {
-                let is_new = self.store()?.pauses()?.pause(&which.scope()?, &which.reason).await?;
+                let scope = which.scope()?;
+                if let PauseScope::Topic(pattern) = &scope {
+                    pattern.log_warning();
+                }
+
+                let is_new = self.store()?.pauses()?.pause(&scope, &which.reason).await?;
                 Done::Pauses { pauses: is_new.into() }
             }
             Action::Resume(which) => {

@@ -45,7 +45,8 @@ pub async fn retry(store: &Store, id: &BarrierId) -> Result<Answer<Retried>> {
 /// Cancels a batch, and signals its running handlers.
 pub async fn abort(store: &Store, id: &BarrierId) -> Result<Answer<Changed>> {
     const OPERATION: &str = "aborting the batch";
-    store.deliveries()?;
+    // This comes first, so that a role that may only cancel changes nothing.
+    store.deliveries()?.subscribers().await?;
     if !id.tenant().is_empty() {
         return Err(Error::invalid(OPERATION, "a batch cannot have a tenant"));
     }

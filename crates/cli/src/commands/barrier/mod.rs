@@ -84,7 +84,7 @@ pub(crate) async fn run(
 /// Opens the store and checks its schema.
 async fn open(configuration: &Configuration) -> Result<Store, Failure> {
     let store = Store::open(configuration, false)?;
-    store.check_schema().await?;
+    store.check_schema_if_allowed().await?;
     Ok(store)
 }
 

@@ -13,7 +13,6 @@ use crate::configuration::Configuration;
 use crate::exit::{CommandResult, Failure};
 use crate::output::Format;
 use crate::store::Store;
-use crate::topic;
 
 pub(crate) async fn run(
     configuration: &Configuration,
@@ -36,14 +35,8 @@ pub(crate) async fn run(
         MessagesCommand::Show { message, .. } => {
             Box::pin(show::run(configuration, message, format)).await
         }
-        MessagesCommand::Tail(arguments) => {
-            topic::warn_of_literal_wildcard(arguments.topic.as_deref());
-            tail::run(configuration, arguments, format).await
-        }
-        MessagesCommand::Resend(arguments) => {
-            topic::warn_of_literal_wildcard(arguments.topic.as_deref());
-            resend::run(configuration, arguments, format).await
-        }
+        MessagesCommand::Tail(arguments) => tail::run(configuration, arguments, format).await,
+        MessagesCommand::Resend(arguments) => resend::run(configuration, arguments, format).await,
         MessagesCommand::Requeue { which, subscriber: Some(name) } => {
             change::requeue(&outbox(configuration).await?, which, name, format).await
         }

@@ -53,7 +53,7 @@ impl Penalty {
             }
             Self::Attempt => QuarantineReason::Attempts,
             Self::Quarantine(reason) => reason,
-            Self::Unwanted => QuarantineReason::Permanent,
+            Self::Unwanted => QuarantineReason::NoRoute,
         };
         // A refused barrier command must not stop that barrier's other commands.
         let holds =

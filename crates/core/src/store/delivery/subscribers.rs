@@ -95,6 +95,23 @@ impl Subscribers {
             && !self.takes(Self::WORKERS, topic)
     }
 
+    /// If 0.1.3 could have made the message as a copy, returns its subscriber and the length of its prefix.
+    ///
+    /// Any sender can write that prefix. So a message that would become a tick or a give-up delivery,
+    /// or enter a schedule's line, stays an ordinary message under its whole topic.
+    pub(crate) fn copy_for<'a>(&self, message: &'a MessageNames) -> Option<(&'a str, usize)> {
+        let (subscriber, prefix_bytes) = message.copy_for()?;
+        let topic = &message.topic[prefix_bytes..];
+
+        // The names of give-up subscribers and of internal queues have other characters.
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+        let is_subscriber = !subscriber.is_empty() && subscriber.chars().all(is_plain);
+        let is_for_schedule = self.is_scheduled(subscriber) && !self.takes(subscriber, topic);
+
+        let is_copy = is_subscriber && !is_for_schedule && !topic.starts_with(RESERVED_PREFIX);
+        is_copy.then_some((subscriber, prefix_bytes))
+    }
+
     /// The deliveries to make for a message.
     #[must_use]
     pub fn deliveries<'a>(&'a self, message: &'a MessageNames) -> Vec<NewDelivery<'a>> {
@@ -103,7 +120,7 @@ impl Subscribers {
             let line = key.map(|key| Line::of(subscriber, key).0);
             NewDelivery { subscriber, line, prefix_bytes }
         };
-        if let Some((subscriber, prefix_bytes)) = message.copy_for() {
+        if let Some((subscriber, prefix_bytes)) = self.copy_for(message) {
             return vec![delivery(subscriber, prefix_bytes)];
         }
         let takers = self.iter().filter(|(_, topics)| matches(topics, &message.topic));

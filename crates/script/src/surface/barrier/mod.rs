@@ -34,6 +34,7 @@ pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
     })?;
     binder.function("barrier.hydrate", hydrate)?;
     binder.function("barrier._page", page)?;
+    binder.function("barrier._has_room", |_, draft, _| Ok(draft.has_room_for_operation()))?;
     binder.function("barrier._member", |lua, draft, arguments| {
         let (id, name) = (id(draft, arguments)?, member(arguments, 1)?);
         draft.guard.charge("barrier.get", 1)?;

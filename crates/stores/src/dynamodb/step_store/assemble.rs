@@ -21,7 +21,7 @@ const MESSAGES_MAX: usize = 10;
 const ITEMS_MAX: usize = 15;
 const BYTES_MAX: usize = 1 << 20;
 /// The most barrier operations in one step.
-const ACTS_MAX: usize = 10;
+pub(super) const ACTS_MAX: usize = 10;
 
 /// What a failed condition means.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -41,6 +41,10 @@ impl StepStore for DynamoDbStore {
         Some(self)
     }
 
+    fn barrier_operations_max(&self) -> Option<usize> {
+        Some(assemble::ACTS_MAX)
+    }
+
     /// DynamoDB has no snapshots. Each read sees current data, and the commit validates the reads.
     async fn snapshot<'a>(&'a self) -> Result<Box<dyn StepSnapshot + 'a>> {
         Ok(Box::new(snapshot::Reads(self)))

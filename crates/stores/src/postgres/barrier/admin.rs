@@ -67,7 +67,14 @@ impl BarrierAdmin for PostgresStore {
     }
 
     async fn barrier_status(&self, id: &BarrierId) -> Result<Option<Status>> {
-        read::status(&mut self.executor("reading a barrier"), id).await
+        let mut executor = self.executor("reading a barrier");
+        match read::status(&mut executor, id).await {
+            // The acker role may read everything but the saved state.
+            Err(error) if error.kind() == ErrorKind::Denied => {
+                read::status_without_value(&mut executor, id).await
+            }
+            status => status,
+        }
     }
 
     async fn barrier_outcomes(&self, page: &Page) -> Result<Option<Outcomes>> {

@@ -79,6 +79,15 @@ pub(super) async fn status<A: Executor>(
     Ok(row.map(Status::from))
 }
 
+pub(super) async fn status_without_value<A: Executor>(
+    executor: &mut A,
+    id: &BarrierId,
+) -> Result<Option<Status>, A::Error> {
+    let row: Option<BarrierRow> =
+        executor.ask(call(sql::BARRIER_STATE_WITHOUT_VALUE, id, [])).await?;
+    Ok(row.map(Status::from))
+}
+
 pub(super) async fn list<A: Executor>(
     executor: &mut A,
     tenant: &str,

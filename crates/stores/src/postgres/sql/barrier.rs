@@ -20,6 +20,17 @@ pub(in crate::postgres) const BARRIER_CANCEL: &str = "SELECT sendoff.barrier_can
 pub(in crate::postgres) const BARRIER_REOPEN: &str = "SELECT sendoff.barrier_reopen($1, $2, $3)";
 
 pub(in crate::postgres) const BARRIER_STATE: &str = "SELECT sendoff.barrier_state($1, $2)";
+/// What the acker role may read of [`BARRIER_STATE`], in the same form.
+pub(in crate::postgres) const BARRIER_STATE_WITHOUT_VALUE: &str = "
+    SELECT (s || times || jsonb_build_object(
+               'incarnation', s -> 'run',
+               'parent', s #> '{parent,id}',
+               'parent_member', encode(coalesce(decode(s #>> '{parent,member,base64}', 'base64'),
+                                                convert_to(s #>> '{parent,member}', 'UTF8')), 'hex')))::text
+      FROM sendoff.barrier_status($2, $1) AS s,
+           LATERAL (SELECT jsonb_object_agg(name, (extract(epoch FROM (s ->> name)::timestamptz) * 1000000)::bigint)
+                      FROM unnest(ARRAY['created_at', 'deadline_at', 'completed_at', 'last_ack_at', 'expires_at']) AS name
+           ) AS micros (times)";
 pub(in crate::postgres) const BARRIER_PAGE: &str =
     "SELECT sendoff.barrier_page($1, $2, $3, $4, $5)";
 pub(in crate::postgres) const BARRIER_LIST: &str = "SELECT sendoff.barrier_list($1, $2, $3)";

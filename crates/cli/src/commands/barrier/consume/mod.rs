@@ -20,6 +20,7 @@ use crate::configuration::{Configuration, FILE_DEFAULT, settings};
 use crate::exit::{CommandResult, Exit};
 use crate::output::{Format, counted, grouped, more_counts};
 use crate::stop::Stop;
+use crate::store::Store;
 use crate::target::subscriber;
 
 use batch::Batcher;
@@ -49,7 +50,8 @@ pub(super) async fn run(
     let subscription = subscriber(&*driver)?.subscribe(url, &name, &options).await?;
     let from = subscription.address().to_owned();
 
-    let store = super::open(configuration).await?;
+    let store = Store::open(configuration, false)?;
+    store.check_schema().await?;
     let scheme = url.split(':').next().unwrap_or_default();
     let batcher = Batcher::start(store.barriers()?, scheme, batch_max);
     let step = Arc::new(AckStep { tenant: tenant.to_owned(), batcher });

@@ -56,7 +56,7 @@ impl<'a> Router<'a> {
                 _ => None,
             };
             is_delivered = names.as_ref().is_some_and(|names| {
-                names.copy_for().is_some() || subscribers.take_alone(&names.topic)
+                subscribers.copy_for(names).is_some() || subscribers.take_alone(&names.topic)
             });
             window.offered.push(Original::new(seq, names));
         }

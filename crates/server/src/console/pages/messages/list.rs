@@ -1,6 +1,7 @@
 //! A page of the outbox, of the outcomes or of the retained messages.
 
 use maud::{Markup, html};
+use sendoff_core::message::TopicPattern;
 use sendoff_core::store::{ListedMessage, MessageCounts, Place, RelayId};
 
 use super::card::Card;
@@ -71,6 +72,10 @@ fn messages(context: &Context, filter: &Filter, page: &Messages) -> Markup {
         _ if filter.is_narrowed() => "Nothing that matches is waiting here.",
         _ => "Nothing is waiting here.",
     };
+    let pattern = filter.query.topic.as_deref().and_then(|text| text.parse().ok());
+    let warning = pattern.as_ref().and_then(TopicPattern::warning).map(|text| capitalised(&text));
+    let hint = warning.as_deref().unwrap_or(hint);
+
     let headings = ["Message", "State", "Topic", "Key", "Attempts", "Sent"];
     let rows = html! { (table(headings, rows, empty("No messages found", hint)))
     (more(context, filter, page)) };
