@@ -15,6 +15,8 @@ use tokio::sync::watch;
 use super::restore;
 
 const RELEASE: &str = "0.1.5";
+/// How its id begins in each fixture.
+const QUARANTINED_TICK: &str = "report@2027-01-01T08:35:";
 const OUTAGE: Duration = Duration::from_hours(1);
 const INTERVAL: Duration = Duration::from_secs(5);
 
@@ -43,27 +45,34 @@ async fn schedules_updates_and_batches_continue_on_mysql() {
 async fn check(url: &str) {
     let store = sendoff::store_drivers().open(url, &Options::default()).unwrap();
     assert_eq!(store.admin().migrate().await.unwrap().state, SchemaState::Current);
-    // The quarantined tick.
-    assert_eq!(store.admin().requeue(&Which::All).await.unwrap().messages, 1);
 
-    let handled = handle(&store).await;
+    let topics = [Tick::TOPIC, "changed", "rows.done"];
+    let handled =
+        handle(&store, |all| topics.iter().all(|topic| !ids(all, topic).is_empty())).await;
     assert_eq!(ids(&handled, "changed"), ["newest"]);
     assert_eq!(ids(&handled, "rows.added"), ["repaired"]);
     assert_eq!(ids(&handled, "rows.done").len(), 1);
 
-    let ticks = handled.iter().filter_map(|message| Tick::of(message).ok());
-    let periods: Vec<_> =
-        ticks.map(|tick| tick.at.duration_since(tick.since).unsigned_abs()).collect();
-    assert_eq!(periods[0], INTERVAL);
-    assert!((OUTAGE..2 * OUTAGE).contains(&(periods[1] + INTERVAL)), "{periods:?}");
+    let tick = handled.iter().find_map(|message| Tick::of(message).ok()).unwrap();
+    assert!(
+        (OUTAGE..2 * OUTAGE)
+            .contains(&(tick.at.duration_since(tick.since).unsigned_abs() + INTERVAL)),
+        "{tick:?}"
+    );
 
     let id = BarrierId::new("retried").unwrap();
     let status = store.barriers().unwrap().barrier_status(&id).await.unwrap().unwrap();
     assert_eq!((status.pending, status.failed, status.complete), (0, 0, true));
+
+    assert_eq!(store.admin().requeue(&Which::All).await.unwrap().messages, 1);
+    let is_requeued = |message: &Message| message.id().starts_with(QUARANTINED_TICK);
+    let handled = handle(&store, |all| all.iter().any(is_requeued)).await;
+    let tick = Tick::of(&handled.into_iter().find(is_requeued).unwrap()).unwrap();
+    assert_eq!(tick.since + INTERVAL, tick.at);
 }
 
-/// Runs a worker until it has handled two ticks, an update and a continuation.
-async fn handle(store: &Store) -> Vec<Message> {
+/// Runs a worker until it has handled enough.
+async fn handle(store: &Store, is_enough: impl Fn(&[Message]) -> bool + Sync) -> Vec<Message> {
     let (record, mut handled) = watch::channel(Vec::new());
     let handler = move |delivery: Delivery, _: Completion| {
         record.send_modify(|all| all.push(delivery.message));
@@ -81,10 +90,7 @@ async fn handle(store: &Store) -> Vec<Message> {
         .build()
         .unwrap();
 
-    let wanted = [(Tick::TOPIC, 2), ("changed", 1), ("rows.done", 1)];
-    let is_enough =
-        |all: &Vec<Message>| wanted.iter().all(|(topic, count)| ids(all, topic).len() >= *count);
-    let enough = async { drop(handled.wait_for(is_enough).await) };
+    let enough = async { drop(handled.wait_for(|all| is_enough(all)).await) };
     let ended = tokio::time::timeout(Duration::from_secs(120), Box::pin(worker.run(enough))).await;
 
     let handled = handled.borrow().clone();

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 async fn a_worker_runs_a_tick_and_the_latest_update() -> Result<()> {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("shop.db");
+    let mut database = rusqlite::Connection::open(&path).unwrap();
     let url = format!("sqlite:{}", path.display());
     let store = sendoff::store_drivers().open(&url, &Options::default())?;
     store.admin().migrate().await?;
@@ -46,7 +47,6 @@ async fn a_worker_runs_a_tick_and_the_latest_update() -> Result<()> {
         .build()?;
     worker.register().await?;
 
-    let mut database = rusqlite::Connection::open(&path).unwrap();
     let transaction = database.transaction().unwrap();
     for (topic, id) in
         [("changed", "old"), ("changed", "new"), ("mail", "garbled"), ("mail", "welcome")]
