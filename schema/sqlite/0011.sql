@@ -7,7 +7,17 @@ ALTER TABLE sendoff_outbox_schedule ADD COLUMN gave_up_at INTEGER;
 -- end of statement
 ALTER TABLE sendoff_outbox_schedule ADD COLUMN last_error TEXT;
 -- end of statement
-INSERT OR IGNORE INTO sendoff_schema_version (version, applied_at, checksum) VALUES (11, CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000, '9e144eec4a74e1cf');
+ALTER TABLE sendoff_outbox_delivery ADD COLUMN first_seq INTEGER;
+-- end of statement
+ALTER TABLE sendoff_outbox_delivery ADD COLUMN inherited_failures INTEGER;
+-- end of statement
+ALTER TABLE sendoff_outbox_delivery ADD COLUMN inherited_since INTEGER;
+-- end of statement
+ALTER TABLE sendoff_outbox_delivery ADD COLUMN overtaken INTEGER;
+-- end of statement
+ALTER TABLE sendoff_barrier_member ADD COLUMN last_failure TEXT;
+-- end of statement
+INSERT OR IGNORE INTO sendoff_schema_version (version, applied_at, checksum) VALUES (11, CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000, '65e4ab8d166c1949');
 -- end of statement
 UPDATE sendoff_schema_version SET usable_from = 2 WHERE version = 11;
 -- end of statement

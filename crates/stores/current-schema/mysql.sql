@@ -73,6 +73,7 @@ CREATE TABLE sendoff_barrier_member (
     channel longblob,
     outcome blob,
     final_outcome blob,
+    last_failure blob,
     PRIMARY KEY (barrier, name),
     INDEX by_state (barrier, state, name)
 );
@@ -251,6 +252,10 @@ CREATE TABLE sendoff_outbox_delivery (
     give_up longblob,
     headers longblob NOT NULL,
     body longblob NOT NULL,
+    first_seq bigint,
+    inherited_failures bigint,
+    inherited_since bigint,
+    overtaken bigint,
     PRIMARY KEY (seq),
     INDEX by_claim (claim),
     INDEX by_id (id),

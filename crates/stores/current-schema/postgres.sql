@@ -77,6 +77,7 @@ CREATE TABLE sendoff.barrier_member (
     channel text COLLATE "C" NOT NULL DEFAULT ''::text,
     outcome text,
     final_outcome text,
+    last_failure text,
     CONSTRAINT barrier_member_name_bytes CHECK (octet_length(name) >= 1 AND octet_length(name) <= 1024),
     CONSTRAINT barrier_member_pkey PRIMARY KEY (barrier, name)
 ) WITH (autovacuum_vacuum_scale_factor=0.05, autovacuum_vacuum_threshold=10000, autovacuum_analyze_scale_factor=0.5, autovacuum_analyze_threshold=100000, vacuum_truncate=false);
@@ -306,6 +307,10 @@ CREATE TABLE sendoff.outbox_delivery (
     give_up text,
     headers text NOT NULL,
     body bytea NOT NULL,
+    first_seq bigint,
+    inherited_failures bigint,
+    inherited_since bigint,
+    overtaken bigint,
     CONSTRAINT outbox_delivery_pkey PRIMARY KEY (seq)
 ) WITH (autovacuum_vacuum_scale_factor=0.02, autovacuum_vacuum_threshold=10000, vacuum_truncate=false);
 CREATE INDEX outbox_delivery_claim ON sendoff.outbox_delivery USING btree (claim) WHERE claim IS NOT NULL;
@@ -636,6 +641,7 @@ DECLARE
     l_encoded text[];
     -- The messages are gone, as in `BatchCommand::is_final` of the Rust crates.
     l_final   boolean := l_error IS NULL OR l_error IN ('discarded', 'cancelled', 'duplicate');
+    l_repairs bytea[];
     l_missing boolean;
     l_answer  json;
     h         sendoff.barrier;
@@ -647,6 +653,27 @@ BEGIN
          WHERE b.tenant = '' AND b.id = p_id AND NOT b.gone AND b.cancellation IS NOT NULL;
         RETURN '{}';
     ELSIF p_topic LIKE '%.report' THEN
+        -- Members whose messages have succeeded after a quarantine become pending again, unless the batch is decided.
+        -- That comes first, because the same report may resolve the last pending member.
+        SELECT b.* INTO h FROM sendoff.barrier b WHERE b.tenant = '' AND b.id = p_id AND NOT b.gone;
+        l_repairs := ARRAY(
+            SELECT convert_to(u.id, 'UTF8') FROM unnest(l_all) AS u (id)
+             WHERE l_error IS NULL AND h.state = 'open' AND (
+                 SELECT NOT m.ok AND m.channel = 'worker' AND m.final_outcome IS NULL FROM sendoff.barrier_member m
+                  WHERE m.barrier = h.no AND m.name = convert_to(u.id, 'UTF8')));
+        IF cardinality(l_repairs) > 0 THEN
+            h := sendoff.barrier_lock('', p_id);
+            IF h.state = 'open' AND sendoff.barrier_takes_none(h) IS NULL
+               AND NOT (h.first_failure AND h.sealed AND sendoff.barrier_has_failed(h.no, h.opened_at)) THEN
+                -- In a quorum, each further pending member needs a watch. An excess does no harm.
+                UPDATE sendoff.barrier_member m SET resolved_at = NULL, ok = NULL, outcome = NULL, channel = '', watched = true
+                 WHERE m.barrier = h.no AND m.name = ANY (l_repairs) AND NOT m.ok;
+                -- A child that has such a member's name may have ended already.
+                PERFORM sendoff.barrier_ascend('', convert_from(u.name, 'UTF8'))
+                   FROM unnest(l_repairs) AS u (name) WHERE u.name <> ALL (l_names);
+            END IF;
+        END IF;
+
         l_encoded := ARRAY(
             SELECT coalesce((
                 SELECT CASE WHEN j IS NULL OR octet_length(o) > 8192 OR sendoff.barrier_json_problem(j) IS NOT NULL
@@ -655,19 +682,24 @@ BEGIN
                  WHERE l_error IS NULL AND r.barrier = p_id AND r.name = u.id ORDER BY r.subscriber LIMIT 1), l_outcome)
               FROM unnest(l_ids) AS u (id));
         l_answer := sendoff.barrier_resolve('', p_id, l_names, l_oks, l_encoded, 'worker', false, NULL);
-        IF l_final AND l_answer -> 'refused' IS NULL AND (l_error IS NOT NULL OR l_answer -> 'rows' IS NOT NULL) THEN
+
+        IF l_answer ->> 'refused' = 'cancelled'
+           OR l_answer -> 'refused' IS NULL AND (l_error IS NOT NULL OR l_answer -> 'rows' IS NOT NULL) THEN
             -- The lock keeps a reopening out.
             SELECT b.* INTO h FROM sendoff.barrier b WHERE b.tenant = '' AND b.id = p_id AND NOT b.gone FOR SHARE;
-            UPDATE sendoff.barrier_member m SET final_outcome = u.outcome FROM unnest(l_names, l_encoded) AS u (name, outcome)
+            UPDATE sendoff.barrier_member m
+               SET final_outcome = CASE WHEN l_final THEN u.outcome END, last_failure = CASE WHEN NOT l_final THEN u.outcome END
+              FROM unnest(l_names, l_encoded) AS u (name, outcome)
              WHERE m.barrier = h.no AND m.name = ANY (ARRAY[u.name]) AND NOT coalesce(m.ok, false) AND m.final_outcome IS NULL;
             -- The barrier may have been reopened since it refused these outcomes.
-            IF FOUND AND h.state = 'open' AND h.epoch > 1 THEN
+            IF FOUND AND l_final AND h.state = 'open' AND h.epoch > 1 THEN
                 l_answer := sendoff.barrier_resolve('', p_id, l_names, l_oks, l_encoded, 'worker', false, NULL);
             END IF;
         END IF;
+
         PERFORM sendoff.barrier_record_refusal('', p_id, r ->> 1, l_names[(r ->> 0)::integer], l_error IS NULL, 'worker')
            FROM json_array_elements(l_answer -> 'rows') AS r WHERE r ->> 1 <> 'duplicate' LIMIT 3;
-        -- A quarantined delivery may yet succeed, once the barrier is reopened.
+        -- A quarantined delivery may yet succeed.
         DELETE FROM sendoff.barrier_result r USING unnest(l_all) AS u (id)
          WHERE l_final AND r.barrier = p_id AND r.name = ANY (ARRAY[u.id])
            AND (SELECT 1 FROM sendoff.outbox_delivery d WHERE d.id = r.name AND d.give_up IS NULL LIMIT 1) IS NULL;
@@ -680,10 +712,14 @@ BEGIN
     END IF;
     h := sendoff.barrier_lock('', p_id);
     l_answer := sendoff.barrier_extend(h, l_names, NULL);
-    -- After an early end, members still run and add others. Those are listed, so that a cancellation stops them.
-    IF l_answer ->> 'refused' IN ('conflict', 'cancelled') AND coalesce(h.reason, '') NOT IN ('all', 'unmet')
-       AND h.total + cardinality(l_names) <= 1000000 THEN
-        l_missing := coalesce(h.reason, '') NOT IN ('policy', 'cancelled');
+
+    -- Members still run after an early end, and a failed one can be requeued. What they add is listed,
+    -- so that a cancellation stops it and a reopening waits for it.
+    IF l_answer ->> 'refused' IN ('conflict', 'cancelled') AND h.total + cardinality(l_names) <= 1000000
+       AND (coalesce(h.reason, '') NOT IN ('all', 'unmet') OR EXISTS (
+           SELECT FROM sendoff.barrier_member m
+            WHERE m.barrier = h.no AND m.resolved_at IS NOT NULL AND m.ok IS NOT TRUE AND NOT m.missing)) THEN
+        l_missing := coalesce(h.reason, '') IN ('deadline', 'first_failure');
         WITH added AS (
             INSERT INTO sendoff.barrier_member (barrier, name, place, missing, resolved_at)
             SELECT h.no, u.name, (random() * 2147483646)::integer, l_missing, CASE WHEN l_missing THEN clock_timestamp() END
@@ -1149,6 +1185,19 @@ BEGIN
     RAISE EXCEPTION 'the members of the barrier % change faster than they can be counted', h.id
         USING ERRCODE = 'lock_not_available';
 END
+$function$;
+
+CREATE OR REPLACE FUNCTION sendoff.barrier_expire_with_parent(p_nos bigint[])
+ RETURNS void
+ LANGUAGE sql
+ SECURITY DEFINER
+ SET search_path TO 'pg_catalog', 'pg_temp'
+ SET enable_seqscan TO 'off'
+AS $function$
+    UPDATE sendoff.barrier b
+       SET expires_at = greatest(b.expires_at, (
+               SELECT p.expires_at FROM sendoff.barrier p WHERE p.tenant = b.tenant AND p.id = b.parent_id AND NOT p.gone))
+     WHERE b.no = ANY ($1)
 $function$;
 
 CREATE OR REPLACE FUNCTION sendoff.barrier_extend(h sendoff.barrier, p_names bytea[], p_groups text[])
@@ -1657,6 +1706,22 @@ AS $function$
         CASE WHEN $1 ->> 'wanted' = 'all' THEN $2 + $3 + $4
              ELSE ($1 -> 'wanted' ->> 'at_least')::bigint END
         - CASE WHEN $1 ->> 'counting' = 'successful' THEN $3 ELSE $3 + $4 END)
+$function$;
+
+CREATE OR REPLACE FUNCTION sendoff.barrier_late(id text, member bytea, tenant text DEFAULT ''::text)
+ RETURNS jsonb
+ LANGUAGE plpgsql
+ STABLE SECURITY DEFINER
+ SET search_path TO 'pg_catalog', 'pg_temp'
+ SET enable_seqscan TO 'off'
+AS $function$
+BEGIN
+    RETURN (
+        SELECT CASE WHEN m.ok IS NOT TRUE THEN nullif(coalesce(m.final_outcome, m.last_failure), m.outcome)::jsonb END
+          FROM sendoff.barrier_member m
+         WHERE m.barrier = (SELECT b.no FROM sendoff.barrier b WHERE b.tenant = coalesce($3, '') AND b.id = $1 AND NOT b.gone)
+           AND m.name = $2);
+END
 $function$;
 
 CREATE OR REPLACE FUNCTION sendoff.barrier_list(p_tenant text, p_after text, p_rows integer)

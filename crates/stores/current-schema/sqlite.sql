@@ -73,7 +73,7 @@ CREATE TABLE sendoff_barrier_member (
     ok INTEGER,
     channel TEXT,
     missing INTEGER NOT NULL DEFAULT 0,
-    outcome TEXT, final_outcome TEXT,
+    outcome TEXT, final_outcome TEXT, last_failure TEXT,
     PRIMARY KEY (barrier, name)
 ) WITHOUT ROWID;
 CREATE INDEX sendoff_barrier_member_failed ON sendoff_barrier_member (barrier, name)
@@ -313,7 +313,7 @@ CREATE TABLE sendoff_outbox_delivery (
     give_up           TEXT,
     headers           TEXT NOT NULL,
     body              BLOB NOT NULL
-);
+, first_seq INTEGER, inherited_failures INTEGER, inherited_since INTEGER, overtaken INTEGER);
 CREATE INDEX sendoff_outbox_delivery_claim ON sendoff_outbox_delivery (claim) WHERE claim IS NOT NULL;
 CREATE INDEX sendoff_outbox_delivery_id ON sendoff_outbox_delivery (id);
 CREATE INDEX sendoff_outbox_delivery_key ON sendoff_outbox_delivery (key) WHERE key IS NOT NULL;
