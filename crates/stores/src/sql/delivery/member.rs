@@ -12,7 +12,7 @@ use sendoff_core::time::Timestamp;
 
 use super::dialect::{Dialect, Param, Sql};
 use super::read::{MAY_BE_MEMBER, integer, number, text, time};
-use super::{Deliveries, Purpose, fan_out, report};
+use super::{Deliveries, Purpose, fan_out};
 use crate::sql::value::Fields;
 
 #[async_trait]
@@ -50,7 +50,7 @@ impl MemberStore for Deliveries {
 
     async fn fail(&self, members: &[(BatchMember, String)]) -> Result<()> {
         let failed = members.iter().map(|(member, error)| (member, Some(error.clone())));
-        self.write(Purpose::Durable, report::undelivered(self.dialect, failed)).await.map(drop)
+        self.report_undelivered(failed.collect()).await
     }
 
     async fn keep_result(&self, result: &MemberResult) -> Result<()> {

@@ -1,11 +1,16 @@
 //! The statements that report members to their batches. Members with the same outcome share a command.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::SeqCst;
 
+use sendoff_core::Result;
 use sendoff_core::barrier::Continuation;
-use sendoff_core::store::delivery::{BatchAction, BatchCommand, BatchMember, Update};
+use sendoff_core::store::delivery::{
+    BatchAction, BatchCommand, BatchMember, DeliveryStore, Update,
+};
 
 use super::dialect::{Dialect, Param, Sql, Statement};
+use super::{Deliveries, Purpose};
 
 /// A member, its error, and the update that ends its delivery.
 type Ended<'a> = (&'a BatchMember, Option<String>, Option<&'a Update>);
@@ -40,11 +45,53 @@ pub(super) fn successes(dialect: Dialect, updates: &[Update]) -> Vec<Statement> 
     )
 }
 
-pub(super) fn undelivered<'a>(
-    dialect: Dialect,
-    members: impl Iterator<Item = (&'a BatchMember, Option<String>)>,
-) -> Vec<Statement> {
-    statements(dialect, members.map(|(member, error)| (member, error, None)), |_| "true".to_owned())
+impl Deliveries {
+    /// Reports members that have no delivery, each with its error.
+    pub(super) async fn report_undelivered(
+        &self,
+        members: Vec<(&BatchMember, Option<String>)>,
+    ) -> Result<()> {
+        if members.is_empty() {
+            return Ok(());
+        }
+
+        // Without a subscriber, PostgreSQL's relays refuse the commands in the outbox, since any sender can
+        // write those. Reading the subscribers updates the flag.
+        let refuses_commands =
+            || self.dialect == Dialect::Postgres && !self.has_subscribers.load(SeqCst);
+        if refuses_commands() {
+            self.subscribers().await?;
+        }
+        if refuses_commands() {
+            return self.apply_reports(&members).await;
+        }
+
+        let ended = members.into_iter().map(|(member, error)| (member, error, None));
+        self.write(Purpose::Durable, statements(self.dialect, ended, |_| "true".to_owned()))
+            .await
+            .map(drop)
+    }
+
+    /// Each report has its own transaction, so that none holds two barriers' locks.
+    async fn apply_reports(&self, members: &[(&BatchMember, Option<String>)]) -> Result<()> {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for (member, error) in members {
+            groups.entry((&member.batch, error.as_deref())).or_default().push(member.id.clone());
+        }
+
+        for ((batch, error), ids) in groups {
+            for ids in ids.chunks(BatchCommand::MEMBERS_MAX) {
+                let report = BatchCommand::new(BatchAction::Report, batch, ids.to_vec(), error);
+                let apply = self.dialect.statement(|sql| {
+                    let arguments =
+                        [report.action.topic(), batch, &report.body()].map(|text| sql.text(text));
+                    format!("SELECT sendoff_barrier_apply({})", arguments.join(", "))
+                });
+                self.write(Purpose::Chore, vec![apply]).await?;
+            }
+        }
+        Ok(())
+    }
 }
 
 fn statements<'a>(

@@ -18,7 +18,7 @@ use sendoff_core::{Error, ErrorKind, Result};
 
 use super::dialect::Param;
 use super::read::{integer, number, text};
-use super::{Deliveries, Purpose, report};
+use super::{Deliveries, Purpose};
 
 #[async_trait]
 impl BatchStore for Deliveries {
@@ -106,8 +106,7 @@ impl BatchStore for Deliveries {
     }
 
     async fn succeed(&self, members: &[BatchMember]) -> Result<()> {
-        let reports = report::undelivered(self.dialect, members.iter().map(|one| (one, None)));
-        self.write(Purpose::Durable, reports).await.map(drop)
+        self.report_undelivered(members.iter().map(|member| (member, None)).collect()).await
     }
 
     async fn expiring(&self, within: Duration) -> Result<Vec<(String, bool)>> {
