@@ -156,7 +156,7 @@ async fn only_plain_repeats_are_superseded<S: Database>() {
     let has_handled = async |name, count| ended(&store, name, "handled").await.len() >= count;
     first
         .run(until(|| async {
-            has_handled("search", 6).await
+            has_handled("search", 7).await
                 && has_handled("audit", 12).await
                 && !has_work(&store, &names).await.unwrap()
         }))
@@ -166,11 +166,11 @@ async fn only_plain_repeats_are_superseded<S: Database>() {
 
     assert_eq!(store.admin().requeue(&Which::All).await.unwrap().messages, 1);
     worker(&store, &[subscriber("search", "").latest()])
-        .run(until(|| has_handled("search", 7)))
+        .run(until(|| has_handled("search", 8)))
         .await;
     assert_eq!(
         ended(&store, "search", "handled").await,
-        ["a3", "a4", "a6", "b1", "c2", "n1", "n2"]
+        ["a3", "a4", "a6", "b1", "b2", "c2", "n1", "n2"]
     );
 }
 
