@@ -9,7 +9,6 @@ use super::give_up::GiveUp;
 use super::history::EndedDelivery;
 use super::member::{BatchMember, MemberFailure};
 use super::row::{DeliveryRow, DeliveryState, Inherited, MessageNames};
-use super::schedule::TickResult;
 use super::subscribers::Subscribers;
 use crate::store::pause::PauseScope;
 use crate::time::Timestamp;
@@ -203,6 +202,16 @@ impl Update {
     pub fn success(&self) -> Option<&BatchMember> {
         self.member.as_deref().filter(|_| matches!(self.change, Change::Complete | Change::Waive))
     }
+}
+
+/// How one attempt of a tick ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TickResult {
+    /// `None` for a success.
+    pub error: Option<String>,
+    /// The failure quarantines the tick.
+    pub gives_up: bool,
 }
 
 /// What to do with a delivery.

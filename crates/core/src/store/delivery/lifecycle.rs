@@ -20,12 +20,11 @@
 
 use std::time::Duration;
 
-use super::exchange::{Change, Release, Update};
+use super::exchange::{Change, Release, TickResult, Update};
 use super::give_up::GiveUp;
 use super::line::Line;
 use super::queue::{Queue, QueueKind};
 use super::row::{DeliveryRow, DeliveryState, Inherited};
-use super::schedule::TickResult;
 use super::stage::{Stage, Turn};
 use crate::store::attempt::FailedAttempt;
 use crate::store::{QUARANTINED_BY_OPERATOR, QuarantineReason};

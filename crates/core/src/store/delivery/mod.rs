@@ -41,6 +41,8 @@ pub use admin::{Snapshot, SubscriberAdmin};
 #[doc(hidden)]
 pub use batch::{BatchBarrier, BatchStore, Cancellation, Membership, PendingMembers, Unhandled};
 pub use command::{BatchAction, BatchCommand};
+#[doc(hidden)]
+pub use exchange::TickResult;
 pub use exchange::{Change, Claims, Exchange, FanOut, Original, Queues, Release, Update, Want};
 #[doc(hidden)]
 pub use followers::{Follower, Followers};
@@ -58,9 +60,7 @@ pub(crate) use queue::{Queue, QueueKind};
 pub use row::Inherited;
 pub use row::{DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, MessageNames};
 #[doc(hidden)]
-pub use schedule::{
-    NewTick, ScheduleChange, ScheduleRow, ScheduleState, ScheduleStore, TickResult,
-};
+pub use schedule::{NewTick, ScheduleChange, ScheduleRow, ScheduleState, ScheduleStore};
 pub use schedule::{ScheduleResults, ScheduleStatus};
 pub(crate) use send_order::SendOrder;
 pub(crate) use stage::{Stage, Turn, Wait};

@@ -53,16 +53,6 @@ impl ScheduleResults {
     }
 }
 
-/// How one attempt of a tick ended.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct TickResult {
-    /// `None` for a success.
-    pub error: Option<String>,
-    /// The failure quarantines the tick.
-    pub gives_up: bool,
-}
-
 /// A schedule's stored position. Start from the default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
