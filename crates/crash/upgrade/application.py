@@ -5,6 +5,7 @@ A message may name a fault, which applies until the file `until` exists.
 """
 
 import os
+import signal
 import sys
 import time
 from collections.abc import Iterator
@@ -113,4 +114,10 @@ if RELEASE != "0.1.4":
     worker.subscribe("search", "order", search, latest=True, wait=FIRST, backoff_first=FIRST, backoff_max=LONGEST)
     worker.subscribe("review", "reviewed.*", review)
 
+if (VERSION, RELEASE) == ("old", "0.1.5"):
+    # That client can sleep through SIGTERM, until another signal wakes its main thread.
+    signal.signal(signal.SIGALRM, lambda *_: None)
+    signal.setitimer(signal.ITIMER_REAL, 1, 1)
+
 worker.run()
+signal.setitimer(signal.ITIMER_REAL, 0)
