@@ -192,6 +192,28 @@ BEGIN
             ELSE 'GRANT EXECUTE ON FUNCTION sendoff.barrier_late TO %s' END, g.grantee);
     END LOOP;
 END $$;
+-- Removing a subscriber deletes its items, and an operator may not delete those of tenants.
+CREATE OR REPLACE FUNCTION sendoff.outbox_forget_subscriber(p_keys bytea[]) RETURNS void
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    DELETE FROM sendoff.item i WHERE i.tenant = '$sendoff.subscribers' AND i.key = ANY (p_keys)
+$$;
+REVOKE ALL ON FUNCTION sendoff.outbox_forget_subscriber(bytea[]) FROM PUBLIC;
+
+-- Existing host and operator roles get that function and the new columns without another `roles` command.
+DO $$
+DECLARE
+    grantee regrole;
+BEGIN
+    FOR grantee IN
+        SELECT a.grantee FROM pg_catalog.pg_attribute t, aclexplode(t.attacl) AS a
+         WHERE t.attrelid = to_regclass('sendoff.outbox_delivery') AND t.attname = 'attempts'
+           AND a.privilege_type = 'UPDATE' AND a.grantee <> 0
+    LOOP
+        EXECUTE format('GRANT UPDATE (inherited_failures, inherited_since, overtaken) ON sendoff.outbox_delivery TO %s', grantee);
+        EXECUTE format('GRANT EXECUTE ON FUNCTION sendoff.outbox_forget_subscriber TO %s', grantee);
+    END LOOP;
+END $$;
 
 DO $$ DECLARE f regprocedure; who text; BEGIN
     FOR f, who IN SELECT p.oid, coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC')
@@ -213,10 +235,10 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
             'barrier_record_refusal', 'barrier_results', 'barrier_has_failed', 'barrier_compact', 'barrier_outcome',
             'inbox_admit', 'inbox_prune', 'keep_turn', 'resend(timestamp with time zone[], bigint[])', 'skip_recorded_version',
             'replace_on_copy', 'lanes_assign', 'delivery_begin', 'delivery_check_claim', 'delivery_allow_again',
-            'delivery_is_running', 'outbox_has_copies', 'outbox_refuse_old_relay', 'barrier_wait_longer', 'barrier_extend',
-            'barrier_report', 'barrier_apply', 'barrier_name_text', 'barrier_is_batch', 'barrier_renew',
-            'barrier_late', 'barrier_expire_with_parent', 'barrier_answered_by', 'barrier_abort', 'barrier_guard',
-            'barrier_ascend', 'index_roots()']::text[]
+            'delivery_is_running', 'outbox_has_copies', 'outbox_forget_subscriber', 'outbox_refuse_old_relay', 'barrier_wait_longer',
+            'barrier_extend', 'barrier_report', 'barrier_apply', 'barrier_name_text', 'barrier_is_batch',
+            'barrier_renew', 'barrier_late', 'barrier_expire_with_parent', 'barrier_answered_by', 'barrier_abort',
+            'barrier_guard', 'barrier_ascend', 'index_roots()']::text[]
         AND pg_has_role(p.proowner, 'USAGE') AND current_setting('transaction_read_only') = 'off'
         AND (a.grantee = 0 AND a.ordinality = 1 AND p.proname NOT IN ('send', 'send_json', 'send_text', 'replace_on_copy')
              OR a.grantee <> p.proowner AND p.proname = 'record_keys')
@@ -227,7 +249,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
 END $$;
 PERFORM set_config('standard_conforming_strings', caller_strings, true);
 END;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (15, '988390e5669e0359baebeed80d3fb3f1', 2);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (15, 'bfffce642a136bc021d3f548eb56f0f0', 2);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN
@@ -257,10 +279,10 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
             'barrier_record_refusal', 'barrier_results', 'barrier_has_failed', 'barrier_compact', 'barrier_outcome',
             'inbox_admit', 'inbox_prune', 'keep_turn', 'resend(timestamp with time zone[], bigint[])', 'skip_recorded_version',
             'replace_on_copy', 'lanes_assign', 'delivery_begin', 'delivery_check_claim', 'delivery_allow_again',
-            'delivery_is_running', 'outbox_has_copies', 'outbox_refuse_old_relay', 'barrier_wait_longer', 'barrier_extend',
-            'barrier_report', 'barrier_apply', 'barrier_name_text', 'barrier_is_batch', 'barrier_renew',
-            'barrier_late', 'barrier_expire_with_parent', 'barrier_answered_by', 'barrier_abort', 'barrier_guard',
-            'barrier_ascend', 'index_roots()']::text[]
+            'delivery_is_running', 'outbox_has_copies', 'outbox_forget_subscriber', 'outbox_refuse_old_relay', 'barrier_wait_longer',
+            'barrier_extend', 'barrier_report', 'barrier_apply', 'barrier_name_text', 'barrier_is_batch',
+            'barrier_renew', 'barrier_late', 'barrier_expire_with_parent', 'barrier_answered_by', 'barrier_abort',
+            'barrier_guard', 'barrier_ascend', 'index_roots()']::text[]
         AND pg_has_role(p.proowner, 'USAGE') AND current_setting('transaction_read_only') = 'off'
         AND (a.grantee = 0 AND a.ordinality = 1 AND p.proname NOT IN ('send', 'send_json', 'send_text', 'replace_on_copy')
              OR a.grantee <> p.proowner AND p.proname = 'record_keys')

@@ -3034,6 +3034,15 @@ BEGIN
 END
 $function$;
 
+CREATE OR REPLACE FUNCTION sendoff.outbox_forget_subscriber(p_keys bytea[])
+ RETURNS void
+ LANGUAGE sql
+ SECURITY DEFINER
+ SET search_path TO 'pg_catalog', 'pg_temp'
+AS $function$
+    DELETE FROM sendoff.item i WHERE i.tenant = '$sendoff.subscribers' AND i.key = ANY (p_keys)
+$function$;
+
 CREATE OR REPLACE FUNCTION sendoff.outbox_has_copies()
  RETURNS boolean
  LANGUAGE plpgsql

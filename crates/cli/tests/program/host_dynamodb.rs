@@ -185,7 +185,7 @@ fn commands_work_without_optional_capabilities_or_name_the_missing_one() {
 #[test]
 fn reconcile_acknowledges_what_fits_and_reports_whether_more_remain() {
     const RECOVER: &str = "
-        function on_message()
+        function on_queue()
           if native.barrier.status('b') == nil then
             native.barrier.create({ id = 'b', members = (native.bucket.In.list('')) })
           end

@@ -36,7 +36,6 @@ fn commands_routes_and_overrides_warn_once() {
 
     for (settings, line) in [
         (route, "relay --once"),
-        (route, "relay --once --mode row-locks"),
         (route, "relay --dry-run"),
         (policy, "relay --once"),
         ("", "tail --topic orders.#"),

@@ -101,7 +101,8 @@ pub(super) const MIGRATIONS: [(u32, &str); 15] = [
         15,
         concat!(
             include_str!("migrations/0015_schedules.sql"),
-            include_str!("migrations/0015_batches.sql")
+            include_str!("migrations/0015_batches.sql"),
+            include_str!("migrations/0015_roles.sql")
         ),
     ),
 ];
@@ -273,6 +274,7 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "delivery_allow_again",
     "delivery_is_running",
     "outbox_has_copies",
+    "outbox_forget_subscriber",
     "outbox_refuse_old_relay",
     "barrier_wait_longer",
     "barrier_extend",

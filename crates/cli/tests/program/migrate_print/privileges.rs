@@ -107,3 +107,23 @@ fn roles_from_before_the_upgrade_send_and_relay_with_triggers_disabled() {
         assert_eq!(relay.folder.arrived("t").len(), 1, "{settings}");
     }
 }
+
+#[test]
+fn a_role_that_changed_deliveries_in_0_1_5_needs_no_new_grants() {
+    let database = Database::new(Kind::Postgres);
+    let role = new_role(&database);
+    database.sql(&Kind::Postgres.files()[..14].concat());
+    database.sql(&format!(
+        "GRANT USAGE ON SCHEMA sendoff TO {role};
+         GRANT UPDATE (attempts) ON sendoff.outbox_delivery TO {role};
+         INSERT INTO sendoff.item VALUES ('acme', 'k', '1', ''), ('$sendoff.subscribers', 'k', '1', '')"
+    ));
+    database.folder.run(&["migrate"]).ok();
+
+    database.sql(&format!(
+        "SET ROLE {role};
+         UPDATE sendoff.outbox_delivery SET inherited_failures = 1, inherited_since = 1, overtaken = 1;
+         SELECT sendoff.outbox_forget_subscriber(ARRAY['k'::bytea])"
+    ));
+    assert_eq!(database.sql("SELECT tenant FROM sendoff.item"), "acme\n");
+}

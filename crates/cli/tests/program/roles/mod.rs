@@ -19,21 +19,26 @@ fn every_command_runs_under_its_documented_role() {
     logins.folder.write("more", "c\n");
     logins.folder.write(
         "sendoff.toml",
-        format!("[serve]\ntokens = ['{TOKEN}']\ncallback_secret = '{SECRET}'"),
+        format!("[serve]\ntokens = '{TOKEN}'\ncallback_secret = '{SECRET}'"),
     );
 
-    run_steps(&logins);
+    run_steps(&logins, "steps.txt");
     an_acker_reads_all_but_the_saved_state(&logins);
     run_consumers(&logins);
     run_host(&logins);
     run_worker(&logins);
+    run_steps(&logins, "steps-with-subscribers.txt");
     run_servers(&logins);
+
+    // It warns that no relay is running. A failed check has another exit code.
+    let doctor = logins.start("doctor").wait();
+    assert!(doctor.code == 10 && !doctor.out.contains("denied"), "{doctor:?}");
 
     logins.assert_all_commands_ran();
 }
 
-fn run_steps(logins: &Logins) {
-    let steps = read("tests/program/roles/steps.txt");
+fn run_steps(logins: &Logins, file: &str) {
+    let steps = read(&format!("tests/program/roles/{file}"));
     for line in steps.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         match line.strip_prefix("sql: ") {
             Some(sql) => logins.sql(sql),
@@ -112,7 +117,7 @@ fn run_host(logins: &Logins) {
     folder.write("scripts/router.lua", "function on_route() return 'order' end");
     folder.write(
         "scripts/order.lua",
-        "function on_message()
+        "function on_queue()
            native.db.put('k', 1)
            native.barrier.create({ id = 'scripted', members = { 'a' } })
            native.barrier.ack('scripted', 'a')
@@ -161,23 +166,6 @@ fn run_worker(logins: &Logins) {
     drop(application.input);
     let log = application.relay.wait().ok().err;
     assert!(!log.contains("denied"), "{log}");
-
-    for line in [
-        "barrier create aborted --members-file more",
-        "barrier cancel --abort aborted",
-        "send --topic orders.placed --key k --id waiting x",
-        "relay --once --to file:out.jsonl",
-        "messages quarantine waiting --subscriber billing --yes",
-        "messages discard waiting --subscriber billing --yes",
-        "pause --subscriber billing",
-        "resume --subscriber billing",
-        "subscribers list",
-        "subscribers show report",
-        "subscribers remove report",
-        "subscribers remove billing",
-    ] {
-        logins.run(line);
-    }
 }
 
 fn run_servers(logins: &Logins) {

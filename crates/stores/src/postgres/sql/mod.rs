@@ -348,7 +348,8 @@ pub(super) use stall::{
     STALL_PROGRESS, STALL_SCHEMA, STALL_SETTINGS, advisory_locks, lock_timeout,
 };
 pub(super) use step::{
-    BEGIN_SNAPSHOT, ITEM, ITEMS, ITEMS_ALL, ITEMS_DELETE, ITEMS_PUT, ITEMS_SWEEP, item_lock,
+    BEGIN_SNAPSHOT, ITEM, ITEMS, ITEMS_ALL, ITEMS_DELETE, ITEMS_PUT, ITEMS_SWEEP,
+    SUBSCRIBER_ITEMS_DELETE, SUBSCRIBERS_TENANT, item_lock,
 };
 pub(super) use tail::{BODIES, RECENT};
 

@@ -233,7 +233,7 @@ pub(in crate::postgres) const RELAY: &str = concat!(
         "sendoff_relay",
         except "'send', 'send_json', 'send_text', 'cancel', 'emit', 'emit_bytes', 'resend',
     'barrier_create', 'barrier_insert', 'barrier_grow', 'barrier_seal', 'barrier_cancel', 'barrier_reopen',
-    'barrier_abort', 'barrier_answered_by'"
+    'barrier_abort', 'barrier_answered_by', 'outbox_forget_subscriber'"
     )
 );
 
@@ -242,7 +242,8 @@ macro_rules! delivering {
     ($role:literal) => {
         concat!(
             "GRANT INSERT, DELETE, UPDATE (line, run_at, ready_at, claim, attempts, disconnects, suspicion, quarantined_at,
-    queue, state, worker, quarantine_reason, failures, stack, error_detail) ON sendoff.outbox_delivery TO ",
+    queue, state, worker, quarantine_reason, failures, stack, error_detail,
+    inherited_failures, inherited_since, overtaken) ON sendoff.outbox_delivery TO ",
             $role,
             ";\nGRANT INSERT, UPDATE, DELETE ON sendoff.outbox_schedule TO ",
             $role,

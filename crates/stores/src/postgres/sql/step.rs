@@ -58,6 +58,12 @@ pub(in crate::postgres) const ITEMS_PUT: &str = "\
 pub(in crate::postgres) const ITEMS_DELETE: &str =
     "DELETE FROM sendoff.item i WHERE i.tenant = $1::text AND i.key = ANY ($2::bytea[])";
 
+/// The only tenant whose items [`SUBSCRIBER_ITEMS_DELETE`] deletes.
+pub(in crate::postgres) const SUBSCRIBERS_TENANT: &str = "$sendoff.subscribers";
+
+pub(in crate::postgres) const SUBSCRIBER_ITEMS_DELETE: &str =
+    "SELECT sendoff.outbox_forget_subscriber($1::bytea[])";
+
 pub(in crate::postgres) const ITEMS_SWEEP: &str = "\
     WITH gone AS MATERIALIZED ( \
         SELECT i.tenant, i.key FROM sendoff.item i \

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use sendoff_core::Result;
 use sendoff_core::step::{ItemAdmin, StepStore};
 use sendoff_core::time::whole_micros;
+use sendoff_core::{ErrorKind, Result};
 use tokio_postgres::Row;
 
 use crate::postgres::sql;
@@ -36,8 +36,18 @@ impl ItemAdmin for PostgresStore {
     }
 
     async fn delete_item(&self, tenant: &str, key: &str) -> Result<()> {
+        const OPERATION: &str = "deleting an item";
         let keys = vec![key.as_bytes()];
-        self.settles.read("deleting an item", sql::ITEMS_DELETE, &[&tenant, &keys]).await.map(drop)
+
+        match self.settles.read(OPERATION, sql::ITEMS_DELETE, &[&tenant, &keys]).await {
+            // The operator role has only the function, and a role granted by hand may have only the table.
+            Err(error)
+                if error.kind() == ErrorKind::Denied && tenant == sql::SUBSCRIBERS_TENANT =>
+            {
+                self.settles.read(OPERATION, sql::SUBSCRIBER_ITEMS_DELETE, &[&keys]).await.map(drop)
+            }
+            deleted => deleted.map(drop),
+        }
     }
 
     async fn delete_expired_items(&self, rows_max: u32) -> Result<u64> {
