@@ -310,6 +310,34 @@ async fn only_an_abort_signals_a_running_handler() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_cancellation_ends_the_backoffs_of_its_members_only() {
+    // The search reads pages of 200 deliveries.
+    for count in [1, 199, 201] {
+        let row = |id: usize| Message::builder("shop", "row").id(id.to_string());
+        let members = Vec::from_iter((1..=count).map(|id| row(id).build().unwrap()));
+        let shop = Shop::with(plan(), &members).await;
+        let forwarded = row(0).header("sendoff-batch", "b").build().unwrap();
+        shop.store.admin().send_all(&[forwarded]).await.unwrap();
+
+        let cancel = async {
+            sleep(SECOND * 3).await;
+            let mut transaction = shop.memory.begin();
+            Barriers::new().change(&mut transaction, "b", &Change::Cancel).await.unwrap();
+            transaction.commit().await.unwrap();
+            sleep(SECOND * 14).await;
+        };
+        let failing = Subscriber::without_transaction("rows", ["row"], async |_, _| {
+            Err(HandlerError::retry("down"))
+        });
+        shop.worker(failing.unwrap().backoff_first(SECOND * 600)).run(cancel).await;
+
+        let admin = shop.store.admin();
+        assert_eq!(admin.stats().await.unwrap().retrying, 1);
+        assert_eq!(admin.find("0", None).await.unwrap().pop().unwrap().attempts, 1);
+    }
+}
+
 /// Takes several messages at once, and records their ids and whether the call was signalled.
 #[derive(Debug, Default)]
 struct SharedCalls(Mutex<Vec<(String, bool)>>);

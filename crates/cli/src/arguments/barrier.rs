@@ -16,7 +16,7 @@ pub(crate) enum BarrierCommand {
     Consume,
     /// Show a barrier's status
     Status(BarrierArguments),
-    /// List members and their outcomes, sorted by name
+    /// List the resolved members and their outcomes, sorted by name
     Results(ResultsArguments),
     /// Explain what a barrier waits for: pending members, rate, estimated finish, near misses
     Why(BarrierArguments),

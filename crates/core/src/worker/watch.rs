@@ -12,6 +12,7 @@ use super::setup::Setup;
 use super::undecodable::DeployWatch;
 use super::upgrade::Upgrade;
 use super::{register, requeue};
+use crate::barrier::members::backoffs::BackoffSweep;
 use crate::barrier::members::undelivered::Sweep;
 use crate::error::Result;
 use crate::store::delivery::{Peers, Subscribers};
@@ -38,6 +39,7 @@ pub(super) struct Watch<'a> {
     owes_requeue: bool,
     upgrade: Upgrade,
     members: Sweep,
+    backoffs: BackoffSweep,
     deploys: DeployWatch,
 }
 
@@ -52,6 +54,7 @@ impl<'a> Watch<'a> {
             owes_requeue: false,
             upgrade: Upgrade::default(),
             members: Sweep::default(),
+            backoffs: BackoffSweep::default(),
             deploys: DeployWatch::default(),
         }
     }
@@ -117,6 +120,9 @@ impl<'a> Watch<'a> {
                 .step(&*setup.deliveries)
                 .await
                 .unwrap_or_else(|error| setup.store_failed(error));
+            if is_due && let Err(error) = self.backoffs.step(&*setup.deliveries).await {
+                setup.store_failed(error);
+            }
         }
         Ok(role)
     }

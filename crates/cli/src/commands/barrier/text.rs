@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use sendoff::barrier::{Evidence, EvidenceKind, Outcome, Status, Why, invisible_difference};
+use sendoff::barrier::{
+    BarrierState, Evidence, EvidenceKind, Outcome, Status, Why, invisible_difference,
+};
 use sendoff::server::operations::results::MemberResult;
 use sendoff::server::operations::why::{Diagnosis, Explained, MemberMessage};
 use sendoff::time::Timestamp;
@@ -76,8 +78,10 @@ pub(super) fn why(diagnosis: &Diagnosis) -> String {
         field("rate", rate);
         field("estimated", at(why.estimated_at));
     }
+    let is_cancelled = why.status.state == BarrierState::Cancelled;
+    let heading = if is_cancelled { "left pending" } else { "waiting for" };
     for (index, member) in why.waiting_for.iter().enumerate() {
-        field(if index == 0 { "waiting for" } else { "" }, member.to_string());
+        field(if index == 0 { heading } else { "" }, member.to_string());
         for message in messages.iter().filter(|one| Some(&*one.id) == member.as_text()) {
             field("", format!("  {}", member_message(message)));
         }
@@ -87,6 +91,9 @@ pub(super) fn why(diagnosis: &Diagnosis) -> String {
         let more = grouped(why.status.pending - shown_of);
         let id = quoted(&shown(&why.status.id));
         field("", format!("and {more} more: sendoff barrier results {id} --pending"));
+    } else if is_cancelled && shown_of > 0 {
+        let id = quoted(&shown(&why.status.id));
+        field("", format!("for any late outcomes: sendoff barrier results {id} --pending"));
     }
     if let Some(first) = messages.iter().find(|one| one.last_error.is_some()).or(messages.first()) {
         field("details", format!("sendoff messages show {}", quoted(&shown(&first.id))));

@@ -3,6 +3,7 @@
 //! | Rule | Module |
 //! | --- | --- |
 //! | The barrier's list decides who is a member, and a cancellation reaches nested batches | `claims` |
+//! | A cancelled member does not wait out its backoff | `backoffs` |
 //! | A relay does not publish a cancelled batch's members | `publishes` |
 //! | A report of failures waits for their give-up handlers | `give_up` |
 //! | A message that ends without a delivery still resolves its member | `undelivered` |
@@ -13,6 +14,7 @@
 //!
 //! The write that ends a delivery reports its member: see [`crate::store::delivery::Update`].
 
+pub(crate) mod backoffs;
 mod claims;
 pub(crate) mod deadline;
 mod family;
