@@ -251,6 +251,7 @@ impl WorkerBuilder {
             } else if setup.settings.hold == Hold::All {
                 "subscribers keep order per key, so `hold` cannot be `all`"
             } else {
+                register::warn_of_mistakes(&setup);
                 for one in setup.subscribers.clone() {
                     one.warn(setup.settings.policy(), setup.concurrency);
                     setup.subscribers.extend(one.for_give_ups().transpose()?);

@@ -6,7 +6,6 @@ use async_trait::async_trait;
 use futures_util::future::Shared;
 use tokio::sync::mpsc;
 
-use super::register;
 use super::role::Role;
 use super::setup::Setup;
 use super::watch::Watch;
@@ -58,9 +57,8 @@ fn build(setup: &Setup, subscribers: Registry) -> Result<Relay> {
     Ok(Relay { parts: parts.checked()? })
 }
 
-/// Validates the relay's settings, and warns of likely mistakes.
+/// Validates the relay's settings.
 pub(super) fn check(setup: &Setup) -> Result<()> {
-    register::warn_of_mistakes(setup);
     build(setup, Registry::default()).map(drop)
 }
 
