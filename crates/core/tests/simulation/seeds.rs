@@ -24,7 +24,6 @@ use crate::{reach, workers};
 /// Enough to reach every mechanism. `./test simulation` runs far more, in an optimised build.
 const SEEDS_DEFAULT: u64 = 200;
 const WORKER_SEEDS_DEFAULT: u64 = 150;
-const TIMED_SEEDS_DEFAULT: u64 = 30;
 
 /// How many failures are listed.
 const FAILURES_MAX: usize = 40;
@@ -156,11 +155,6 @@ fn random_scenarios_keep_the_guarantees_and_drain() {
 #[test]
 fn random_workers_apply_each_message_once_and_in_order() {
     run_seeds(workers::run_seed, WORKER_SEEDS_DEFAULT);
-}
-
-#[test]
-fn random_schedules_leave_no_gap_and_coalescing_drops_no_update() {
-    run_seeds(workers::timed::run_seed, TIMED_SEEDS_DEFAULT);
 }
 
 fn run_seeds(run: Run, by_default: u64) {

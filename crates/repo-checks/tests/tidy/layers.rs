@@ -7,7 +7,7 @@ use sendoff_repo_checks::{Tree, Violations};
 /// Each crate, the workspace crates it may depend on, and the additional ones its tests may use.
 ///
 /// `conformance` is for tests: nothing that users run may depend on it.
-const CRATES: [(&str, &[&str], &[&str]); 18] = [
+const CRATES: [(&str, &[&str], &[&str]); 19] = [
     ("crates/core", &[], &[]),
     ("crates/amazon", &["core"], &["conformance"]),
     ("crates/stores", &["core", "amazon"], &["conformance"]),
@@ -24,6 +24,7 @@ const CRATES: [(&str, &[&str], &[&str]); 18] = [
     ("crates/cli", &["sendoff"], &["conformance"]),
     ("crates/crash", &["sendoff", "core", "stores", "brokers", "conformance"], &[]),
     ("crates/compat", &[], &["sendoff", "conformance"]),
+    ("crates/scenario", &[], &["core", "stores", "conformance"]),
     ("crates/repo-checks", &[], &[]),
     (
         "bench",

@@ -65,7 +65,6 @@ pub(crate) struct Replica {
 #[derive(Debug, Default)]
 pub(crate) struct Audit {
     records: Vec<[Record; 2]>,
-    pub(super) timed: super::timed::Applied,
     pub(crate) workers: BTreeMap<usize, Replica>,
     /// By seq and token.
     pub(super) claims: BTreeMap<(i64, i64), Claim>,

@@ -32,9 +32,6 @@ pub(crate) async fn run(
 ) {
     let (world, stop) = (&process.world, stop.shared());
     let application = world.application();
-    if application.is_timed {
-        return Box::pin(super::timed::run(process, settings, stop)).await;
-    }
     let (subscribers, is_old) =
         (application.replicas[process.place], application.has_old_version && process.number == 0);
     while stop.peek().is_none() {

@@ -5,7 +5,6 @@ mod handler;
 mod idle;
 mod locks;
 mod store;
-pub(crate) mod timed;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,8 +56,6 @@ pub(crate) struct Application {
     is_gentle: bool,
     /// How far the database's clock may be behind.
     clock_error: Duration,
-    /// The workers have the subscribers of [`timed`] instead.
-    is_timed: bool,
 }
 
 /// Who publishes to the brokers.
@@ -135,7 +132,6 @@ fn draw(dice: &mut Dice) -> Scenario {
         billing_max: dice.pick(&[None, None, Some(1), Some(2)]),
         replicas,
         targets,
-        is_timed: false,
     });
     scenario
 }

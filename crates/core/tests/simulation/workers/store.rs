@@ -7,9 +7,8 @@ use async_trait::async_trait;
 use sendoff_core::Result;
 use sendoff_core::store::delivery::{
     BatchMember, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryStore, EndedDelivery,
-    Exchange, Followers, HistoryOf, MemberResult, MemberStore, Original, Period, Queues,
-    ScheduleChange, ScheduleState, ScheduleStore, Snapshot, SubscriberAdmin, Subscribers,
-    UndeliveredMember, Update, WorkerReport,
+    Exchange, HistoryOf, MemberResult, MemberStore, Original, Period, Queues, Snapshot,
+    SubscriberAdmin, Subscribers, UndeliveredMember, Update, WorkerReport,
 };
 use sendoff_core::store::{PauseScope, RetainedMessage};
 use sendoff_core::time::Timestamp;
@@ -75,24 +74,12 @@ impl DeliveryStore for Link {
         Ok(rows)
     }
 
-    fn schedules(&self) -> Option<&dyn ScheduleStore> {
-        Some(self)
-    }
-
-    async fn followers(&self, of: &[(i64, i64)], rows_max: usize) -> Result<Vec<Followers>> {
-        // Small pages give a short line several rounds.
-        self.ask(self.store.deliveries().followers(of, fastrand::usize(1..8).min(rows_max))).await
-    }
-
     async fn queues(&self) -> Result<Queues> {
         self.ask(self.store.deliveries().queues()).await
     }
 
     async fn exchange(&self, exchange: &Exchange) -> Result<Claims> {
         let world = &self.process.world;
-        if world.application().is_timed {
-            return self.ask(self.store.deliveries().exchange(exchange)).await;
-        }
         let has_lease =
             world.audit().leases.get(&exchange.worker).is_some_and(|until| Instant::now() < *until);
         let statement = async {
@@ -205,20 +192,5 @@ impl SubscriberAdmin for Link {
         messages: &[(&RetainedMessage, Option<i64>)],
     ) -> Result<u64> {
         self.ask(self.store.deliveries().redeliver(subscriber, messages)).await
-    }
-}
-
-#[async_trait]
-impl ScheduleStore for Link {
-    async fn read_schedules(&self, schedules: &[(&str, i64)]) -> Result<Vec<ScheduleState>> {
-        self.ask(self.store.deliveries().schedules().unwrap().read_schedules(schedules)).await
-    }
-
-    async fn change_schedule(&self, change: &ScheduleChange) -> Result<bool> {
-        self.ask(self.store.deliveries().schedules().unwrap().change_schedule(change)).await
-    }
-
-    async fn remove_schedule(&self, name: &str) -> Result<()> {
-        self.ask(self.store.deliveries().schedules().unwrap().remove_schedule(name)).await
     }
 }

@@ -1,0 +1,185 @@
+//! The four stores, and the application's transactions on each.
+
+use std::io;
+use std::sync::Arc;
+
+use sendoff_conformance::servers::{filled_database, fresh_mysql_database};
+use sendoff_core::backend::Store;
+use sendoff_core::barrier::{BarrierTransaction, Barriers, PlanBuilder};
+use sendoff_core::consumer::{DeliveryClaim, Handled, HandlerError, StepError};
+use sendoff_core::inbox::ConsumerName;
+use sendoff_core::memory::MemoryStore;
+use sendoff_core::store::delivery::{DeliveryFilter, DeliveryStore};
+use sendoff_core::time::Clock;
+use sendoff_core::{Inbox, Message};
+use sendoff_stores::mysql::{self, MySqlOptions, MySqlStore};
+use sendoff_stores::postgres::{self, PostgresOptions, PostgresStore, SchemaName};
+use sendoff_stores::sqlite::{self, SqliteOptions, SqliteStore};
+use sqlx::pool::PoolOptions;
+use tempfile::TempDir;
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Backend {
+    Memory,
+    Postgres,
+    MySql,
+    Sqlite,
+}
+
+#[derive(Debug)]
+pub(crate) enum Database {
+    Memory(MemoryStore),
+    Postgres(String, sqlx::PgPool),
+    MySql(String, sqlx::MySqlPool),
+    Sqlite(TempDir, sqlx::SqlitePool),
+}
+
+/// What the application does to a batch in a transaction.
+#[derive(Debug, Clone)]
+pub(crate) enum Write {
+    FanOut(Box<PlanBuilder>, Vec<Message>),
+    Add(String, Vec<Message>),
+    Nest { parent: String, child: String },
+    Abort(String),
+}
+
+const SQLITE_FILE: &str = "shop.db";
+
+fn pool<D: sqlx::Database>(url: &str) -> sqlx::Pool<D> {
+    PoolOptions::new().max_connections(2).connect_lazy(url).unwrap()
+}
+
+fn open_postgres(url: &str) -> Store {
+    Arc::new(PostgresStore::new(url, PostgresOptions::default()).unwrap()).into_store()
+}
+
+fn migrate_postgres(url: &str) -> io::Result<()> {
+    let migrated = Handle::current().block_on(open_postgres(url).admin().migrate());
+    migrated.map(drop).map_err(io::Error::other)
+}
+
+impl Database {
+    pub(crate) async fn create(backend: Backend, clock: &Clock) -> Self {
+        match backend {
+            Backend::Memory => Self::Memory(MemoryStore::with_clock(clock.clone())),
+            Backend::Postgres => {
+                let copy = spawn_blocking(|| filled_database("sendoff", migrate_postgres));
+                let url = copy.await.unwrap().unwrap();
+                Self::Postgres(url.clone(), pool(&url))
+            }
+            Backend::MySql => {
+                let url = fresh_mysql_database().unwrap();
+                Self::MySql(url.clone(), pool(&url))
+            }
+            Backend::Sqlite => {
+                let folder = tempfile::tempdir().unwrap();
+                let path = folder.path().join(SQLITE_FILE);
+                Self::Sqlite(folder, pool(path.to_str().unwrap()))
+            }
+        }
+    }
+
+    /// Opens the store with connections of its own, as a process would.
+    pub(crate) fn open(&self) -> Store {
+        match self {
+            Self::Memory(memory) => {
+                let memory = Arc::new(memory.another());
+                Store::new(memory.clone())
+                    .with_deliveries(memory.deliveries())
+                    .with_barriers(memory.clone())
+                    .with_pauses(memory.clone())
+                    .with_retention(memory)
+            }
+            Self::Postgres(url, _) => open_postgres(url),
+            Self::MySql(url, _) => {
+                Arc::new(MySqlStore::open(url, &MySqlOptions::default()).unwrap()).into_store()
+            }
+            Self::Sqlite(folder, _) => {
+                let options = SqliteOptions { create: true, ..SqliteOptions::default() };
+                let store = SqliteStore::open(&folder.path().join(SQLITE_FILE), options);
+                Arc::new(store.unwrap()).into_store()
+            }
+        }
+    }
+
+    /// In one transaction, admits the message to the inbox, makes the writes and checks the claim.
+    pub(crate) async fn transact(
+        &self,
+        consumer: &ConsumerName,
+        message: &Message,
+        claim: Option<&DeliveryClaim>,
+        writes: Vec<Write>,
+    ) -> Result<Handled, StepError> {
+        let step = match self {
+            Self::Memory(memory) => {
+                let handled = in_memory(memory, consumer, message, claim, writes).await;
+                return handled.map_err(StepError::Handler);
+            }
+            Self::Postgres(_, pool) => postgres::step::steps_by_sqlx(
+                pool.clone(),
+                SchemaName::default(),
+                move |transaction, _| Box::pin(apply(transaction, writes.clone())),
+            ),
+            Self::MySql(_, pool) => mysql::steps_by_sqlx(pool.clone(), move |transaction, _| {
+                Box::pin(apply(transaction, writes.clone()))
+            }),
+            Self::Sqlite(_, pool) => sqlite::steps_by_sqlx(pool.clone(), move |transaction, _| {
+                Box::pin(apply(transaction, writes.clone()))
+            }),
+        };
+
+        match claim {
+            Some(claim) => step.handle_claimed(consumer, message, claim).await,
+            None => step.handle(consumer, message).await,
+        }
+    }
+}
+
+async fn in_memory(
+    memory: &MemoryStore,
+    consumer: &ConsumerName,
+    message: &Message,
+    claim: Option<&DeliveryClaim>,
+    writes: Vec<Write>,
+) -> Result<Handled, HandlerError> {
+    let mut transaction = memory.begin();
+    if !Inbox::admit(&mut transaction, consumer, message).await? {
+        return Ok(Handled::Repeat);
+    }
+
+    apply(&mut transaction, writes).await?;
+    if let Some(claim) = claim
+        && !is_held(&*memory.deliveries(), claim).await
+    {
+        return Err(HandlerError::retry("the claim is lost"));
+    }
+
+    transaction.commit().await?;
+    Ok(Handled::First)
+}
+
+pub(crate) async fn is_held(store: &dyn DeliveryStore, claim: &DeliveryClaim) -> bool {
+    let mut filter = DeliveryFilter::first(1);
+    filter.seqs = vec![claim.seq];
+
+    let rows = store.list(&filter).await.unwrap();
+    rows.iter().any(|row| row.claim == Some(claim.token))
+}
+
+async fn apply<D, T: BarrierTransaction<D>>(
+    transaction: &mut T,
+    writes: Vec<Write>,
+) -> Result<(), HandlerError> {
+    let barriers = Barriers::new();
+    for write in writes {
+        match write {
+            Write::FanOut(plan, members) => barriers.fan_out(transaction, *plan, &members).await?,
+            Write::Add(batch, members) => barriers.add(transaction, &batch, &members).await?,
+            Write::Nest { parent, child } => barriers.nest(transaction, &parent, &child).await?,
+            Write::Abort(batch) => drop(barriers.abort(transaction, &batch).await?),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,281 @@
+//! Starts, stops and harms the workers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sendoff_core::Worker;
+use sendoff_core::relay::{RelaySettings, Routes};
+use sendoff_core::schedule::Schedule;
+use sendoff_core::worker::{Isolation, Subscriber};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+
+use crate::database::Database;
+use crate::entries::{Fault, Feature, Setting};
+use crate::handler::Model;
+use crate::ledger::{NEVER, Process};
+use crate::link::Link;
+use crate::scenario::Definition;
+use crate::world::World;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Life {
+    Running,
+    Frozen(Duration),
+    /// The application is dead, and its relay releases its deliveries.
+    Crashed,
+    Killed,
+}
+
+/// What a worker and its handlers share.
+#[derive(Debug, Clone)]
+pub(crate) struct Host {
+    pub(crate) world: Arc<World>,
+    pub(crate) life: watch::Sender<Life>,
+    /// The worker's place in the ledger.
+    pub(crate) process: usize,
+    pub(crate) is_first_deploy: bool,
+    version: usize,
+    makes_ticks: bool,
+}
+
+/// A worker that is started again whenever it dies.
+struct Replica {
+    life: watch::Sender<Life>,
+    stop: watch::Sender<bool>,
+    supervisor: JoinHandle<()>,
+}
+
+pub(crate) struct Fleet {
+    world: Arc<World>,
+    replicas: Vec<Replica>,
+    version: usize,
+    is_first_deploy: bool,
+}
+
+impl Fleet {
+    pub(crate) async fn start(world: &Arc<World>) -> Self {
+        let mut fleet =
+            Self { world: world.clone(), replicas: Vec::new(), version: 0, is_first_deploy: true };
+        fleet.host(0).worker().register().await.unwrap();
+        fleet.deploy().await;
+        fleet
+    }
+
+    fn host(&self, place: usize) -> Host {
+        Host {
+            world: self.world.clone(),
+            life: watch::Sender::new(Life::Running),
+            process: 0,
+            is_first_deploy: self.is_first_deploy,
+            version: self.version,
+            makes_ticks: place != 1 || !self.world.scenario.has(Feature::WithoutTicks),
+        }
+    }
+
+    /// Replaces the replicas one at a time, so that both versions run for a while.
+    async fn deploy(&mut self) {
+        let mut old = std::mem::take(&mut self.replicas).into_iter();
+
+        for place in 0..self.world.scenario.workers {
+            let host = self.host(place);
+            let stop = watch::Sender::new(false);
+            self.replicas.push(Replica {
+                life: host.life.clone(),
+                supervisor: tokio::spawn(host.supervise(stop.subscribe())),
+                stop,
+            });
+
+            if let Some(replica) = old.next() {
+                self.world.watch_for(self.world.beats(1)).await;
+                replica.stop.send_replace(true);
+                replica.supervisor.await.unwrap();
+            }
+        }
+        self.is_first_deploy = false;
+    }
+
+    pub(crate) async fn stop(&mut self) {
+        for replica in &self.replicas {
+            replica.stop.send_replace(true);
+        }
+        for replica in self.replicas.drain(..) {
+            replica.supervisor.await.unwrap();
+        }
+    }
+
+    pub(crate) async fn suffer(&mut self, fault: Fault) {
+        let world = self.world.clone();
+        let start = world.ledger().note(format!("fault: {fault:?}"));
+        let length = fastrand::choice([world.beats(1), world.lease() * 2]).unwrap();
+        let victim = fastrand::choice(&self.replicas).unwrap();
+
+        let mut remaining = Duration::ZERO;
+        match fault {
+            Fault::Kill => drop(victim.life.send_replace(Life::Killed)),
+            Fault::Freeze if *victim.life.borrow() != Life::Running => return,
+            Fault::Freeze => {
+                victim.life.send_replace(Life::Frozen(length));
+                remaining = length;
+            }
+            Fault::Outage | Fault::LostReplies | Fault::TargetOutage => remaining = length,
+            Fault::Restart => self.deploy().await,
+            Fault::NewOptions | Fault::NewTopics => {
+                self.version += 1;
+                self.deploy().await;
+            }
+            Fault::DaysPass => {
+                self.stop().await;
+                sleep(Duration::from_secs(if world.is_virtual() { 2 * 86_400 } else { 2 })).await;
+                self.deploy().await;
+            }
+            Fault::ClockSetBack => {
+                let Database::Memory(memory) = &world.database else { return };
+                memory.set_time(world.clock.now() - world.beats(3));
+                remaining = NEVER;
+            }
+        }
+
+        let mut ledger = world.ledger();
+        let end = ledger.now() + remaining;
+        ledger.faults.push((fault, start..end));
+        ledger.reach(fault);
+    }
+}
+
+impl Host {
+    async fn supervise(mut self, stop: watch::Receiver<bool>) {
+        while !*stop.borrow() {
+            self.life.send_replace(Life::Running);
+            self.record_start();
+            self.run(stop.clone()).await;
+            self.record_end();
+
+            if !*stop.borrow() {
+                sleep(self.world.beats(1)).await;
+            }
+        }
+    }
+
+    async fn run(&self, mut stop: watch::Receiver<bool>) {
+        let mut life = self.life.subscribe();
+        let mut running = Box::pin(self.worker().run(async {
+            tokio::select! {
+                biased;
+                _ = stop.wait_for(|stops| *stops) => {}
+                () = self.crashed() => {}
+            }
+        }));
+
+        loop {
+            tokio::select! {
+                biased;
+                _ = life.changed() => {}
+                _ = &mut running => return,
+            }
+
+            let state = *life.borrow();
+            match state {
+                Life::Killed => return,
+                Life::Frozen(time) => sleep(time).await,
+                Life::Running | Life::Crashed => {}
+            }
+        }
+    }
+
+    pub(crate) async fn crashed(&self) {
+        self.life.subscribe().wait_for(|life| *life == Life::Crashed).await.unwrap();
+    }
+
+    fn record_start(&mut self) {
+        let version = self.version;
+        let mut ledger = self.world.ledger();
+        self.process = ledger.processes.len();
+
+        let now = ledger.note(format!("worker {} starts with version {version}", self.process));
+        ledger.processes.push(Process { version, span: now..NEVER });
+    }
+
+    fn record_end(&self) {
+        let life = *self.life.borrow();
+        let mut ledger = self.world.ledger();
+        let now = ledger.note(format!("worker {} ends: {life:?}", self.process));
+        ledger.processes[self.process].span.end = now;
+
+        if matches!(life, Life::Crashed | Life::Killed) {
+            ledger.faults.push((Fault::Kill, now..now));
+        }
+    }
+
+    fn worker(&self) -> Worker {
+        let world = &self.world;
+        let store = world.database.open();
+        let link = Arc::new(Link { world: world.clone(), store: store.deliveries().unwrap() });
+        let settings = RelaySettings {
+            lease: world.lease(),
+            publish_timeout: world.lease() / 4,
+            poll: world.beats(1),
+            cancel_after: world.beats(2),
+            ..RelaySettings::default()
+        };
+
+        let mut builder = Worker::builder(&store.with_deliveries(link.clone()))
+            .unwrap()
+            .settings(settings)
+            .clock(world.clock.clone())
+            .stop_timeout(world.beats(2))
+            .concurrency(world.scenario.concurrency);
+        if world.scenario.has(Feature::Target) {
+            builder = builder.routes(Routes::single(link).unless_subscribed().resolving_members());
+        }
+        //NEW if !self.makes_ticks { builder = builder.without_ticks(); }
+
+        for definition in &world.scenario.versions[self.version] {
+            builder = builder.subscribe(self.subscriber(definition));
+        }
+        builder.build().unwrap()
+    }
+
+    fn subscriber(&self, definition: &Definition) -> Subscriber {
+        let model = |is_give_up| {
+            Arc::new(Model { host: self.clone(), definition: definition.clone(), is_give_up })
+        };
+
+        let mut subscriber = if definition.is_schedule() {
+            let schedule = match self.world.interval(definition) {
+                interval if interval.as_secs() == 60 => Schedule::cron("* * * * *"),
+                interval => Schedule::every(interval),
+            };
+            Subscriber::scheduled_with_handler(definition.name, schedule.unwrap(), model(false))
+        } else {
+            Subscriber::with_handler(definition.name, &definition.topics, model(false))
+        }
+        .unwrap();
+
+        for (&setting, &value) in &definition.settings {
+            let time = self.world.beats(value);
+            subscriber = match setting {
+                Setting::Every | Setting::Cron | Setting::NoTransaction | Setting::BatchMax => {
+                    subscriber
+                }
+                Setting::PeriodMax => subscriber, //NEW
+                Setting::Concurrency => subscriber.concurrency(value as usize),
+                Setting::Timeout => subscriber.timeout(time),
+                Setting::Isolation => subscriber.isolation(match value {
+                    1 => Isolation::ReadCommitted,
+                    2 => Isolation::RepeatableRead,
+                    _ => Isolation::Serializable,
+                }),
+                Setting::AttemptsMax => subscriber.attempts_max(value),
+                Setting::BackoffFirst => subscriber.backoff_first(time),
+                Setting::BackoffMax => subscriber.backoff_max(time),
+                Setting::Continue => subscriber.continue_after_give_up(),
+                Setting::Latest => subscriber.latest(),
+                Setting::Wait => subscriber.wait(time),
+                Setting::OnGiveUp => subscriber.on_give_up_with_handler(model(true)),
+            };
+        }
+        subscriber
+    }
+}

@@ -1,0 +1,263 @@
+//! A handler that follows its habits, as a client would report them, and records each call.
+//!
+//! It works first, and then commits a short transaction. So a slow handler does not keep SQLite's write lock.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use sendoff_core::PublishError;
+use sendoff_core::barrier::Continuation;
+use sendoff_core::consumer::Handled;
+use sendoff_core::inbox::ConsumerName;
+use sendoff_core::publisher::PublishClass;
+use sendoff_core::schedule::Tick;
+use sendoff_core::store::delivery::GiveUp;
+use sendoff_core::worker::{Delivery, Handler, Outcome};
+use tokio::time::sleep;
+
+use crate::database::is_held;
+use crate::entries::{Conduct, Extent, Fault, Feature, Setting};
+use crate::fleet::{Host, Life};
+use crate::ledger::{Call, Job, Ledger, NEVER};
+use crate::scenario::{Definition, KEYS};
+use crate::sender::Additions;
+use crate::world::World;
+
+/// The wait that a handler asks for, in beats.
+pub(crate) const RETRY_AFTER: u32 = 7;
+
+#[derive(Debug)]
+pub(crate) struct Model {
+    pub(crate) host: Host,
+    pub(crate) definition: Definition,
+    pub(crate) is_give_up: bool,
+}
+
+/// Records the end of its calls when it is dropped, so also when its worker is killed.
+struct Assignment<'a> {
+    world: &'a World,
+    calls: Range<usize>,
+}
+
+impl Assignment<'_> {
+    fn record(&self, change: impl FnMut(&mut Call)) {
+        self.world.ledger().calls[self.calls.clone()].iter_mut().for_each(change);
+    }
+}
+
+impl Drop for Assignment<'_> {
+    fn drop(&mut self) {
+        let mut ledger = self.world.ledger();
+        for place in self.calls.clone() {
+            let Call { job, conduct, kept_claim, .. } = &ledger.calls[place];
+            let remark = if *kept_claim { "" } else { ", interrupted" };
+            let event = format!("{job} ends: {conduct:?}{remark}");
+            ledger.calls[place].span.end = ledger.note(event);
+        }
+    }
+}
+
+#[async_trait]
+impl Handler for Model {
+    fn batch_max(&self) -> usize {
+        match self.definition.get(Setting::BatchMax) {
+            Some(count) if !self.is_give_up => count as usize,
+            _ => 1,
+        }
+    }
+
+    fn holds_transaction(&self) -> bool {
+        self.is_give_up || !self.definition.has(Setting::NoTransaction)
+    }
+
+    async fn handle(
+        &self,
+        consumer: &ConsumerName,
+        deliveries: Vec<Delivery>,
+        timeout: Duration,
+    ) -> Outcome {
+        let world = &self.host.world;
+        let (assignment, planned) = self.begin(&deliveries);
+        let conduct = self.work(&deliveries, planned, timeout).await;
+
+        let now = world.ledger().now();
+        let is_signalled = deliveries.iter().any(Delivery::is_aborted);
+        let kept_claim = is_held(&*world.store.deliveries().unwrap(), &deliveries[0].claim).await;
+        assignment.record(|call| {
+            call.conduct = conduct;
+            call.worked_until = now;
+            call.is_signalled = is_signalled;
+            call.kept_claim = kept_claim;
+        });
+        if let Some(failure) = self.failure(conduct).await {
+            return failure;
+        }
+
+        // A commit outlives a kill in a task of its own, so the ledger always learns its result.
+        let commits = commit(world.clone(), consumer.clone(), deliveries, assignment.calls.clone());
+        match tokio::spawn(commits).await.unwrap() {
+            Some(Handled::First) if conduct != Conduct::FindsDuplicate => Outcome::Applied,
+            Some(_) => Outcome::Duplicate,
+            None => {
+                assignment.record(|call| call.conduct = Conduct::Unavailable);
+                Outcome::Failed(PublishError::unreachable("the commit failed"))
+            }
+        }
+    }
+}
+
+impl Model {
+    fn begin(&self, deliveries: &[Delivery]) -> (Assignment<'_>, Conduct) {
+        let Host { world, process, .. } = &self.host;
+        let suffix = if self.is_give_up { GiveUp::SUFFIX } else { "" };
+        let subscriber = format!("{}{suffix}", self.definition.name);
+
+        let mut ledger = world.ledger();
+        let calls = ledger.calls.len()..ledger.calls.len() + deliveries.len();
+        let mut conduct = Conduct::Succeeds;
+        for delivery in deliveries {
+            let Delivery { message, attempt, .. } = delivery;
+            let job = Job::new(&subscriber, message.id());
+            let now = ledger.note(format!("{job} starts attempt {attempt} on worker {process}"));
+            let call = Call {
+                job,
+                topic: message.topic().to_owned(),
+                key: message.key().map(str::to_owned),
+                tick: Tick::of(message).ok(),
+                batch: delivery.batch().map(str::to_owned),
+                epoch: Continuation::parse(message.body()).ok().map(|parsed| parsed.epoch),
+                attempt: *attempt,
+                is_last_attempt: delivery.is_last_attempt,
+                process: *process,
+                assignment: calls.clone(),
+                span: now..NEVER,
+                worked_until: now,
+                conduct: Conduct::Abandons,
+                kept_claim: false,
+                is_applied: false,
+                is_signalled: false,
+            };
+            conduct = conduct.max(self.choose(&mut ledger, &call));
+            ledger.calls.push(call);
+        }
+
+        ledger.reach(conduct);
+        self.definition.settings.keys().for_each(|setting| ledger.reach(*setting));
+        (Assignment { world, calls }, conduct)
+    }
+
+    fn choose(&self, ledger: &mut Ledger, call: &Call) -> Conduct {
+        let Definition { habits, give_up_habits, .. } = &self.definition;
+        if *self.host.world.is_healed.borrow() {
+            return Conduct::Succeeds;
+        }
+
+        // A continuation's id differs between two runs of a seed.
+        let name = if call.epoch.is_some() { call.key.as_ref().unwrap() } else { &call.job.id };
+        for &(conduct, extent) in if self.is_give_up { give_up_habits } else { habits } {
+            let applies = match extent {
+                Extent::FirstCall => ledger.calls.iter().all(|earlier| earlier.job != call.job),
+                Extent::OneKey => call.key.as_deref() == Some(KEYS[0]),
+                Extent::SomeMessages => name.bytes().map(u32::from).sum::<u32>() % 3 == 0,
+                Extent::UntilDeploy => self.host.is_first_deploy,
+                Extent::Always => true,
+            };
+            if applies {
+                ledger.reach(extent);
+                return conduct;
+            }
+        }
+        Conduct::Succeeds
+    }
+
+    /// Takes the handler's time. Returns what it does in the end, which a signal or a fault can change.
+    async fn work(&self, deliveries: &[Delivery], conduct: Conduct, timeout: Duration) -> Conduct {
+        let world = &self.host.world;
+        let time = match conduct {
+            Conduct::Slow => world.beats(7).min(timeout * 3 / 4),
+            Conduct::Hangs if self.holds_transaction() => timeout,
+            Conduct::Hangs => timeout + world.beats(12),
+            // The worker repeats an abandoned call at once.
+            Conduct::Abandons => world.beats(1),
+            _ => world.beats(fastrand::choice([2, 20, 200]).unwrap()) / 1_000,
+        };
+        let throws = world.scenario.has(Feature::ThrowsAtSignal);
+        let heeds_signal = throws || world.scenario.has(Feature::ReturnsAtSignal);
+        let mut is_healed = world.is_healed.subscribe();
+
+        let conduct = tokio::select! {
+            biased;
+            () = self.host.crashed() => return Conduct::Crashes,
+            () = deliveries[0].aborted(), if heeds_signal => {
+                if throws { Conduct::Fails } else { Conduct::Succeeds }
+            }
+            _ = is_healed.changed() => conduct,
+            () = sleep(time) => conduct,
+        };
+        if world.suffers(Fault::Outage) { Conduct::Disconnects } else { conduct }
+    }
+
+    async fn failure(&self, conduct: Conduct) -> Option<Outcome> {
+        let wait = self.host.world.beats(RETRY_AFTER);
+        let failed = |class| Outcome::Failed(PublishError::new(class, format!("{conduct:?}")));
+
+        Some(match conduct {
+            Conduct::Succeeds | Conduct::FindsDuplicate | Conduct::Slow => return None,
+            Conduct::Fails | Conduct::Hangs => failed(PublishClass::Failed),
+            Conduct::Rejects => failed(PublishClass::Permanent),
+            Conduct::CannotDecode => Outcome::Failed(PublishError::undecodable("a new body")),
+            Conduct::Postpones => failed(PublishClass::Postponed { wait }),
+            Conduct::Throttles => failed(PublishClass::Throttled { wait }),
+            Conduct::Unavailable => failed(PublishClass::Unreachable),
+            Conduct::Stuck => Outcome::Stuck(PublishError::unreachable("no thread is free")),
+            Conduct::Disconnects => failed(PublishClass::Lost),
+            Conduct::Abandons => Outcome::Cancelled,
+            Conduct::Crashes => {
+                self.host.life.send_if_modified(|life| {
+                    let is_alive = *life != Life::Killed;
+                    if is_alive {
+                        *life = Life::Crashed;
+                    }
+                    is_alive
+                });
+                Outcome::Crashed
+            }
+            Conduct::KillsWorker => {
+                self.host.life.send_replace(Life::Killed);
+                std::future::pending().await
+            }
+        })
+    }
+}
+
+/// Returns `None` if a transaction fails, and `Repeat` if the inbox had every message.
+async fn commit(
+    world: Arc<World>,
+    consumer: ConsumerName,
+    deliveries: Vec<Delivery>,
+    calls: Range<usize>,
+) -> Option<Handled> {
+    let mut handled = Handled::Repeat;
+
+    for (Delivery { message, claim, .. }, place) in deliveries.iter().zip(calls) {
+        let job = world.ledger().calls[place].job.clone();
+        let additions = Additions::of(&world, &job);
+        let writes = additions.writes.clone();
+
+        match world.database.transact(&consumer, message, Some(claim), writes).await {
+            Ok(Handled::First) => {
+                handled = Handled::First;
+                world.ledger().calls[place].is_applied = true;
+                additions.record(&world);
+            }
+            Ok(Handled::Repeat) => {}
+            Err(error) => {
+                world.ledger().note(format!("{job} cannot commit: {error:?}"));
+                return None;
+            }
+        }
+    }
+    Some(handled)
+}

@@ -1,0 +1,203 @@
+//! What the application, its handlers and its operator did and saw.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use sendoff_core::schedule::Tick;
+use sendoff_core::store::delivery::{EndedDelivery, GiveUp};
+use sendoff_core::store::{PauseScope, QuarantinedMessage};
+use tokio::time::Instant;
+
+use crate::entries::{Command, Conduct, Entry, Fault, Plan};
+use crate::view::View;
+
+/// The time since the start. No two events have the same moment.
+pub(crate) type Moment = Duration;
+pub(crate) type Span = Range<Moment>;
+
+/// The end of what has not ended.
+pub(crate) const NEVER: Moment = Duration::from_secs(1 << 40);
+
+/// Far more than three workers need in a second.
+const STORE_CALLS_MAX: u32 = 5_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct Ledger {
+    started_at: Option<Instant>,
+    latest: Moment,
+    /// A second since the start, and the workers' calls in it.
+    store_calls: (u64, u32),
+    pub(crate) trace: Vec<(Moment, String)>,
+    /// The entries that took effect.
+    pub(crate) reached: BTreeSet<&'static str>,
+    pub(crate) sent: Vec<Sent>,
+    pub(crate) batches: BTreeMap<String, Batch>,
+    pub(crate) calls: Vec<Call>,
+    pub(crate) published: Vec<(String, Moment)>,
+    pub(crate) acts: Vec<Act>,
+    pub(crate) pauses: Vec<(PauseScope, Span)>,
+    pub(crate) faults: Vec<(Fault, Span)>,
+    pub(crate) processes: Vec<Process>,
+    pub(crate) views: Vec<View>,
+    pub(crate) outcomes: Vec<EndedDelivery>,
+    pub(crate) outbox_quarantine: Vec<QuarantinedMessage>,
+    /// What was still undone when the recovery gave up.
+    pub(crate) unfinished: Option<String>,
+}
+
+/// A message or tick, for one subscriber.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Job {
+    pub(crate) id: String,
+    pub(crate) subscriber: String,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Sent {
+    pub(crate) id: String,
+    pub(crate) topic: &'static str,
+    pub(crate) key: Option<String>,
+    pub(crate) batch: Option<String>,
+    pub(crate) transaction: Span,
+    pub(crate) due: Option<Moment>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Batch {
+    pub(crate) plans: Vec<Plan>,
+    pub(crate) parent: Option<String>,
+}
+
+/// One message's part in a call of a handler.
+#[derive(Debug)]
+pub(crate) struct Call {
+    pub(crate) job: Job,
+    pub(crate) topic: String,
+    pub(crate) key: Option<String>,
+    pub(crate) tick: Option<Tick>,
+    pub(crate) batch: Option<String>,
+    /// The epoch of a continuation.
+    pub(crate) epoch: Option<u32>,
+    pub(crate) attempt: u32,
+    pub(crate) is_last_attempt: bool,
+    pub(crate) process: usize,
+    /// The places of the calls that share the transaction.
+    pub(crate) assignment: Range<usize>,
+    pub(crate) span: Span,
+    /// When its commit began. The claim was checked after this.
+    pub(crate) worked_until: Moment,
+    pub(crate) conduct: Conduct,
+    /// It ran to its end, and still had its claim then.
+    pub(crate) kept_claim: bool,
+    pub(crate) is_applied: bool,
+    pub(crate) is_signalled: bool,
+}
+
+/// A command that was not refused.
+#[derive(Debug)]
+pub(crate) struct Act {
+    pub(crate) command: Command,
+    /// The message or batch, if the command names one.
+    pub(crate) id: Option<String>,
+    pub(crate) subscriber: Option<String>,
+    pub(crate) span: Span,
+    /// The delivery was running, so it was only kept from its next attempt.
+    pub(crate) was_in_flight: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Process {
+    pub(crate) version: usize,
+    pub(crate) span: Span,
+}
+
+impl Ledger {
+    pub(crate) fn now(&mut self) -> Moment {
+        let elapsed = self.started_at.get_or_insert_with(Instant::now).elapsed();
+        self.latest = elapsed.max(self.latest + Duration::from_nanos(1));
+        self.latest
+    }
+
+    pub(crate) fn note(&mut self, event: String) -> Moment {
+        let now = self.now();
+        self.trace.push((now, event));
+        now
+    }
+
+    pub(crate) fn reach(&mut self, entry: impl Entry) {
+        self.reached.insert(entry.label());
+    }
+
+    /// A loop without a wait would stop virtual time, so this rule cannot wait for the end of the run.
+    pub(crate) fn count_store_call(&mut self) {
+        let second = self.now().as_secs();
+        if self.store_calls.0 != second {
+            self.store_calls = (second, 0);
+        }
+
+        self.store_calls.1 += 1;
+        assert!(self.store_calls.1 < STORE_CALLS_MAX, "a worker calls its store in a loop");
+    }
+
+    pub(crate) fn message(&self, id: &str) -> Option<&Sent> {
+        self.sent.iter().find(|sent| sent.id == id)
+    }
+}
+
+impl Job {
+    pub(crate) fn new(subscriber: &str, id: &str) -> Self {
+        Self { id: id.to_owned(), subscriber: subscriber.to_owned() }
+    }
+
+    pub(crate) fn is_give_up(&self) -> bool {
+        self.subscriber.ends_with(GiveUp::SUFFIX)
+    }
+
+    /// The subscriber's name in the application.
+    pub(crate) fn owner(&self) -> &str {
+        self.subscriber.strip_suffix(GiveUp::SUFFIX).unwrap_or(&self.subscriber)
+    }
+}
+
+impl std::fmt::Display for Job {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {}", self.subscriber, self.id)
+    }
+}
+
+impl Sent {
+    /// Whether G3 puts this message before the other one.
+    pub(crate) fn precedes(&self, other: &Self) -> bool {
+        let is_earlier = self.transaction.end < other.transaction.start
+            || (self.transaction == other.transaction && self.id < other.id);
+        is_earlier && self.due.is_none() && self.key.is_some() && self.key == other.key
+    }
+}
+
+impl Call {
+    pub(crate) fn is_alone(&self) -> bool {
+        self.assignment.len() == 1
+    }
+
+    /// Whether its result always uses an attempt.
+    pub(crate) fn has_failed(&self) -> bool {
+        matches!(self.conduct, Conduct::Fails | Conduct::Hangs)
+    }
+
+    pub(crate) fn may_use_attempt(&self) -> bool {
+        self.has_failed() || self.conduct == Conduct::Disconnects
+    }
+
+    pub(crate) fn has_rejected(&self) -> bool {
+        matches!(self.conduct, Conduct::Rejects | Conduct::CannotDecode)
+    }
+
+    pub(crate) fn has_crashed(&self) -> bool {
+        matches!(self.conduct, Conduct::Crashes | Conduct::KillsWorker)
+    }
+
+    pub(crate) fn gives_up(&self) -> bool {
+        self.is_alone() && (self.has_rejected() || (self.is_last_attempt && self.may_use_attempt()))
+    }
+}

@@ -1,0 +1,148 @@
+//! A worker's connections to its deliveries and to the target, which can be slow, fail or lose replies.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use sendoff_core::store::RetainedMessage;
+use sendoff_core::store::delivery::{
+    BatchMember, BatchStore, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryStore,
+    EndedDelivery, Exchange, Followers, HistoryOf, MemberResult, MemberStore, Original, Peers,
+    Period, Queues, ScheduleChange, ScheduleState, ScheduleStore, Snapshot, SubscriberAdmin,
+    Subscribers, UndeliveredMember, Update, WorkerReport,
+};
+use sendoff_core::time::Timestamp;
+use sendoff_core::{Error, ErrorKind, Message, PublishError, Publisher, Result};
+use tokio::time::sleep;
+
+use crate::entries::{Fault, Feature};
+use crate::world::World;
+
+#[derive(Debug)]
+pub(crate) struct Link {
+    pub(crate) world: Arc<World>,
+    pub(crate) store: Arc<dyn DeliveryStore>,
+}
+
+impl Link {
+    async fn call<T>(&self, statement: impl Future<Output = Result<T>>) -> Result<T> {
+        let failure = || Error::new(ErrorKind::Unreachable, "calling the database");
+        let is_slow = self.world.scenario.has(Feature::SlowLink);
+        let latency = self.world.beats(fastrand::u32(1..20)) / 1_000;
+        self.world.ledger().count_store_call();
+
+        if is_slow {
+            sleep(latency).await;
+        }
+        if self.world.suffers(Fault::Outage) {
+            return Err(failure());
+        }
+
+        let reply = statement.await;
+        if is_slow {
+            sleep(latency).await;
+        }
+        if self.world.suffers(Fault::LostReplies) && fastrand::u8(..3) == 0 {
+            return Err(failure());
+        }
+        reply
+    }
+
+    fn delivery_store(&self) -> &dyn DeliveryStore {
+        &*self.store
+    }
+
+    fn schedule_store(&self) -> &dyn ScheduleStore {
+        self.store.schedules().unwrap()
+    }
+}
+
+/// Implements a trait by passing each listed method through [`Link::call`].
+macro_rules! forward {
+    ($name:ident to $inner:ident {
+        $($method:ident($($argument:ident: [$($kind:tt)*]),*) -> $reply:ty;)*
+    } $($others:tt)*) => {
+        #[async_trait]
+        impl $name for Link {
+            $(async fn $method(&self, $($argument: $($kind)*),*) -> Result<$reply> {
+                self.call(self.$inner().$method($($argument),*)).await
+            })*
+            $($others)*
+        }
+    };
+}
+
+forward! {
+    DeliveryStore to delivery_store {
+        subscribers() -> Subscribers;
+        register(subscribers: [&Subscribers], keep: [Duration]) -> ();
+        fan_out(subscribers: [&Subscribers], messages: [&[Original]]) -> BTreeSet<String>;
+        heartbeat(worker: [&str], lease: [Duration], report: [&WorkerReport]) -> Vec<DeliveryRow>;
+        queues() -> Queues;
+        exchange(exchange: [&Exchange]) -> Claims;
+        update(updates: [&[Update]]) -> Vec<bool>;
+        list(filter: [&DeliveryFilter]) -> Vec<DeliveryRow>;
+        count(count_max: [u32]) -> Vec<DeliveryCount>;
+        peers() -> Peers;
+    }
+
+    async fn followers(&self, of: &[(i64, i64)], rows_max: usize) -> Result<Vec<Followers>> {
+        // Small pages give a short line several rounds.
+        self.call(self.store.followers(of, fastrand::usize(1..8).min(rows_max))).await
+    }
+
+    fn batches(&self) -> Option<&dyn BatchStore> {
+        self.store.batches()
+    }
+
+    fn schedules(&self) -> Option<&dyn ScheduleStore> {
+        Some(self)
+    }
+}
+
+forward! {
+    MemberStore to delivery_store {
+        members(seqs: [&[i64]]) -> Vec<UndeliveredMember>;
+        quarantined_seqs(after: [i64], rows_max: [usize]) -> Vec<i64>;
+        fail(members: [&[(BatchMember, String)]]) -> ();
+        keep_result(result: [&MemberResult]) -> ();
+        backlog(within: [Duration]) -> BTreeMap<String, Timestamp>;
+    }
+}
+
+forward! {
+    SubscriberAdmin to delivery_store {
+        snapshot(count_max: [u32]) -> Snapshot;
+        periods(subscriber: [&str], length: [Duration]) -> Vec<Period>;
+        history(of: [HistoryOf<'_>], before: [i64], rows_max: [u32]) -> Vec<EndedDelivery>;
+        history_retention(new: [Option<Duration>]) -> Duration;
+        redeliver(subscriber: [&str], messages: [&[(&RetainedMessage, Option<i64>)]]) -> u64;
+    }
+}
+
+forward! {
+    ScheduleStore to schedule_store {
+        read_schedules(schedules: [&[(&str, i64)]]) -> Vec<ScheduleState>;
+        change_schedule(change: [&ScheduleChange]) -> bool;
+        remove_schedule(name: [&str]) -> ();
+    }
+}
+
+#[async_trait]
+impl Publisher for Link {
+    fn address(&self) -> &str {
+        "scenario:"
+    }
+
+    async fn publish(&self, message: &Message) -> Result<(), PublishError> {
+        if self.world.suffers(Fault::TargetOutage) {
+            return Err(PublishError::unreachable("the target is down"));
+        }
+
+        let mut ledger = self.world.ledger();
+        let now = ledger.note(format!("the target gets {}", message.id()));
+        ledger.published.push((message.id().to_owned(), now));
+        Ok(())
+    }
+}

@@ -1,0 +1,27 @@
+//! One random test of all the worker's features together, on every store.
+//!
+//! A seed draws a [`scenario`] from the [`entries`]. The [`world`] plays it and keeps a [`ledger`], and the
+//! [`rules`] then compare that ledger with the manual. The tests in [`seeds`] read these variables:
+//!
+//! - `SENDOFF_SIMULATION_SEEDS`: how many seeds to run in virtual time.
+//! - `SENDOFF_SIMULATION_DATABASE_SEEDS`: how many seeds to run on each database.
+//! - `SENDOFF_SIMULATION_SEED`: the first seed, and by default the only one.
+//! - `SENDOFF_SIMULATION_TRACE`: if set, print every event.
+//! - `SENDOFF_SIMULATION_TALLY`: if set, go on after a failure, and count the violations by kind.
+#![cfg(test)]
+
+mod coverage;
+mod database;
+mod entries;
+mod fleet;
+mod handler;
+mod ledger;
+mod link;
+mod operator;
+mod recovery;
+mod rules;
+mod scenario;
+mod seeds;
+mod sender;
+mod view;
+mod world;

@@ -1,0 +1,140 @@
+//! Ends a scenario: the handlers are fixed, and the operator repairs what is left until all work is done.
+
+use std::time::Duration;
+
+use sendoff_core::barrier::BarrierState;
+use sendoff_core::message::split_subscriber;
+use sendoff_core::schedule::Tick;
+use sendoff_core::store::delivery::{DeliveryState, HistoryOf};
+use sendoff_core::store::{MessageFilter, QUARANTINED_BY_OPERATOR};
+use tokio::time::sleep;
+
+use crate::entries::{Command, Setting};
+use crate::fleet::Fleet;
+use crate::ledger::{Call, Moment};
+use crate::operator::Operation;
+use crate::scenario::{OTHER_TOPIC, RETIRED, TOPICS};
+use crate::view::{self, ROWS_MAX, Row};
+use crate::world::World;
+
+/// Longer than any wait that the operator cannot end, even on a busy machine.
+const TIME_MAX: Duration = Duration::from_secs(150);
+
+pub(crate) async fn run(world: &World, mut fleet: Fleet) {
+    let healed_at = world.ledger().note("the handlers are fixed".to_owned());
+    world.is_healed.send_replace(true);
+    for command in [Command::Resume, Command::RemoveAndExcuse] {
+        Operation::new(world, command).on_anything(&[]).await;
+    }
+
+    // Work moves between tables while they are read, so one quiet round proves nothing.
+    let mut quiet_rounds = 0;
+    while quiet_rounds < 2 {
+        sleep(world.beats(1)).await;
+        let rows = view::take(world).await;
+        let Some(work) = remaining_work(world, &rows, healed_at).await else {
+            quiet_rounds += 1;
+            continue;
+        };
+
+        if world.ledger().now() > healed_at + TIME_MAX {
+            world.ledger().unfinished = Some(work);
+            break;
+        }
+        quiet_rounds = 0;
+        repair_deliveries(world, &rows).await;
+        repair_outbox_and_batches(world).await;
+    }
+
+    fleet.stop().await;
+    view::take(world).await;
+    let deliveries = world.store.deliveries().unwrap();
+    let outcomes = deliveries.history(HistoryOf::All, i64::MAX, ROWS_MAX).await.unwrap();
+    world.ledger().outcomes = outcomes;
+}
+
+async fn remaining_work(world: &World, rows: &[Row], healed_at: Moment) -> Option<String> {
+    let outbox = world.store.admin().browse(&MessageFilter::default()).await.unwrap().messages;
+    let quarantine = world.store.admin().quarantined(0, 1).await.unwrap();
+    let ledger = world.ledger();
+    let view = ledger.views.last().unwrap();
+
+    let is_newest_tick = |row: &Row| {
+        let status = view.subscribers.iter().find(|status| status.name == row.job.subscriber);
+        let last_at = status.and_then(|status| status.schedule.as_ref()?.last_at);
+        last_at.is_some_and(|at| Tick::new(at, at).id(&row.job.subscriber) == row.job.id)
+    };
+    if let Some(row) = rows.iter().find(|row| !is_newest_tick(row)) {
+        return Some(format!("{} stays {:?}", row.job, row.state));
+    }
+    if let Some(message) = quarantine.first() {
+        return Some(format!("{} stays quarantined", message.id));
+    }
+
+    let mut statuses = outbox.iter().map(|listed| &listed.status);
+    if let Some(status) = statuses.find(|status| !status.topic.ends_with(Tick::TOPIC)) {
+        return Some(format!("{} of {} stays {:?}", status.id, status.topic, status.place));
+    }
+
+    let mut batches = view.batches.iter().map(|batch| &batch.status);
+    let is_open = |state| matches!(state, BarrierState::Open | BarrierState::Closing);
+    if let Some(status) = batches.find(|status| is_open(status.state)) {
+        return Some(format!("{} stays open", status.id));
+    }
+
+    let stopped = world.scenario.versions.last().unwrap().iter().find(|definition| {
+        let has_run = |call: &Call| {
+            call.is_applied && call.span.end > healed_at && call.job.subscriber == definition.name
+        };
+        definition.has(Setting::Every) && !ledger.calls.iter().any(has_run)
+    });
+    stopped.map(|schedule| format!("{} has stopped", schedule.name))
+}
+
+async fn repair_deliveries(world: &World, rows: &[Row]) {
+    for Row { job, topic, state, .. } in rows.iter().filter(|row| !row.is_claimed) {
+        let has_handler = world.scenario.versions_of(job.owner()).last().is_some_and(|current| {
+            if job.is_give_up() {
+                return current.has(Setting::OnGiveUp);
+            }
+            current.is_schedule() || current.topics.contains(&topic.as_str())
+        });
+        let was_in_flight = world
+            .ledger()
+            .acts
+            .iter()
+            .any(|act| act.was_in_flight && act.subscriber.as_ref() == Some(&job.subscriber));
+
+        let command = match state {
+            _ if job.subscriber == RETIRED || !has_handler => Command::Discard,
+            DeliveryState::Retrying | DeliveryState::Quarantined => Command::Retry,
+            _ if was_in_flight => Command::Retry,
+            _ => continue,
+        };
+        Operation::new(world, command).on_message(Some(&job.subscriber), &job.id).await;
+    }
+}
+
+async fn repair_outbox_and_batches(world: &World) {
+    for message in world.store.admin().quarantined(0, ROWS_MAX).await.unwrap() {
+        if split_subscriber(&message.source).is_some() {
+            continue;
+        }
+        world.ledger().outbox_quarantine.push(message.clone());
+
+        let command = if message.reason == QUARANTINED_BY_OPERATOR {
+            Command::Retry
+        } else if [OTHER_TOPIC, TOPICS[1]].contains(&message.topic.as_str()) {
+            Command::Discard
+        } else {
+            continue;
+        };
+        Operation::new(world, command).on_message(None, &message.id).await;
+    }
+
+    for status in world.store.barriers().unwrap().barriers("", None, ROWS_MAX).await.unwrap() {
+        if !status.sealed {
+            Operation::new(world, Command::Seal).on_batch(&status.id).await;
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! Questions about the ledger that several rules ask.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::time::Duration;
+
+use sendoff_core::store::PauseScope;
+
+use super::Violation;
+use crate::entries::{Command, Fault, Setting};
+use crate::ledger::{Act, Call, Job, Ledger, Moment, NEVER, Span};
+use crate::scenario::{Definition, Scenario};
+use crate::view::Row;
+use crate::world::World;
+
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+pub(super) const EVER: Span = Duration::ZERO..NEVER;
+
+pub(super) const REQUEUES: &[Command] = &[Command::Retry, Command::RequeueAll, Command::RetryBatch];
+pub(super) const REPEATS: &[Command] = &[Command::Resend, Command::RunAgain];
+pub(super) const CANCELS: &[Command] = &[Command::CancelBatch, Command::AbortBatch];
+pub(super) const DELETES: &[Command] =
+    &[Command::Discard, Command::DiscardQuarantined, Command::Cancel];
+
+pub(super) struct Facts<'a> {
+    pub(super) world: &'a World,
+    pub(super) scenario: &'a Scenario,
+    pub(super) ledger: &'a Ledger,
+    pub(super) jobs: BTreeMap<&'a Job, History<'a>>,
+    /// The calls of each subscriber and key, in order. Give-up handlers have no order.
+    pub(super) lines: BTreeMap<(&'a str, &'a str), Vec<&'a Call>>,
+    pub(super) violations: RefCell<Vec<Violation>>,
+}
+
+#[derive(Default)]
+pub(super) struct History<'a> {
+    pub(super) calls: Vec<&'a Call>,
+    pub(super) rows: Vec<(Moment, &'a Row)>,
+}
+
+pub(super) fn overlap(first: &Span, second: &Span) -> bool {
+    first.start <= second.end && second.start <= first.end
+}
+
+pub(super) fn until(end: Moment) -> Span {
+    Duration::ZERO..end
+}
+
+pub(super) fn last(length: Duration, end: Moment) -> Span {
+    end.saturating_sub(length)..end
+}
+
+impl<'a> Facts<'a> {
+    pub(super) fn new(world: &'a World, ledger: &'a Ledger) -> Self {
+        let mut jobs = BTreeMap::<_, History<'_>>::new();
+        let mut lines = BTreeMap::<_, Vec<_>>::new();
+        for call in &ledger.calls {
+            jobs.entry(&call.job).or_default().calls.push(call);
+            if let Some(key) = &call.key
+                && !call.job.is_give_up()
+            {
+                lines.entry((&*call.job.subscriber, &**key)).or_default().push(call);
+            }
+        }
+
+        for view in &ledger.views {
+            for row in &view.rows {
+                jobs.entry(&row.job).or_default().rows.push((view.at, row));
+            }
+        }
+        Self {
+            world,
+            scenario: &world.scenario,
+            ledger,
+            jobs,
+            lines,
+            violations: RefCell::default(),
+        }
+    }
+
+    pub(super) fn report(&self, kind: &'static str, at: Moment, subject: impl Display) {
+        let at = at.min(self.ledger.views.last().unwrap().at);
+        self.violations.borrow_mut().push(Violation { kind, at, subject: subject.to_string() });
+    }
+
+    pub(super) fn calls(&self, job: &Job) -> &[&'a Call] {
+        self.jobs.get(job).map_or(&[], |history| &history.calls)
+    }
+
+    pub(super) fn rows(&self, job: &Job) -> &[(Moment, &'a Row)] {
+        self.jobs.get(job).map_or(&[], |history| &history.rows)
+    }
+
+    pub(super) fn is_applied(&self, job: &Job, by: Moment) -> bool {
+        self.calls(job).iter().any(|call| call.is_applied && call.span.start < by)
+    }
+
+    /// The options that a call ran with.
+    pub(super) fn definition(&self, call: &Call) -> &'a Definition {
+        let version = self.ledger.processes[call.process].version;
+        self.scenario.versions_of(call.job.owner()).nth(version).unwrap()
+    }
+
+    /// The options of the worker that started last.
+    pub(super) fn current(&self, name: &str, at: Moment) -> Option<&'a Definition> {
+        let process = self.ledger.processes.iter().rfind(|process| process.span.start < at)?;
+        self.scenario.versions_of(name).nth(process.version)
+    }
+
+    pub(super) fn ever_has(&self, name: &str, setting: Setting) -> bool {
+        self.scenario.versions_of(name).any(|definition| definition.has(setting))
+    }
+
+    pub(super) fn always_has(&self, name: &str, setting: Setting) -> bool {
+        self.ever_has(name, setting)
+            && self.scenario.versions_of(name).all(|definition| definition.has(setting))
+    }
+
+    pub(super) fn always_takes(&self, name: &str, topic: &str) -> bool {
+        self.scenario.versions_of(name).all(|definition| definition.topics.contains(&topic))
+    }
+
+    /// The deliveries that a message must have had, or was seen to have.
+    pub(super) fn owed(&self, id: &str, topic: &str) -> Vec<Job> {
+        let names = self.scenario.versions[0].iter().map(|definition| definition.name);
+        let jobs = names.map(|name| Job::new(name, id));
+        jobs.filter(|job| self.always_takes(&job.subscriber, topic) || self.jobs.contains_key(job))
+            .collect()
+    }
+
+    /// Whether the workers were healthy throughout, and had got over every earlier fault.
+    pub(super) fn is_calm(&self, span: &Span) -> bool {
+        let widened = span.start.saturating_sub(self.world.lease() + SECOND * 4)..span.end;
+        let disturbs = |(fault, time): &(Fault, Span)| {
+            *fault != Fault::TargetOutage && overlap(time, &widened)
+        };
+        self.world.is_virtual() && !self.ledger.faults.iter().any(disturbs)
+    }
+
+    /// Whether the call's worker had its lease. A worker without one may run beside its successor.
+    pub(super) fn had_lease(&self, call: &Call) -> bool {
+        call.kept_claim || self.is_calm(&call.span)
+    }
+
+    /// The commands of these kinds that may have applied to the job, directly or through its batch.
+    pub(super) fn acts(&self, commands: &[Command], job: &Job) -> impl Iterator<Item = &'a Act> {
+        self.ledger.acts.iter().filter(move |act| {
+            commands.contains(&act.command)
+                && !act.was_in_flight
+                && act.subscriber.as_ref().is_none_or(|name| *name == job.subscriber)
+                && act.id.as_ref().is_none_or(|id| *id == job.id || self.is_within(&job.id, id))
+        })
+    }
+
+    pub(super) fn acted(&self, commands: &[Command], job: &Job, span: &Span) -> bool {
+        self.acts(commands, job).any(|act| overlap(&act.span, span))
+    }
+
+    pub(super) fn batch_of(&self, id: &str) -> Option<&'a str> {
+        self.ledger.message(id)?.batch.as_deref()
+    }
+
+    fn is_within(&self, id: &str, batch: &str) -> bool {
+        self.batch_of(id).is_some_and(|own| {
+            own == batch || self.ledger.batches[own].parent.as_deref() == Some(batch)
+        })
+    }
+
+    /// The periods in which an operator paused such a delivery.
+    pub(super) fn pauses(
+        &self,
+        job: &Job,
+        topic: &str,
+        key: Option<&str>,
+    ) -> impl Iterator<Item = &'a Span> {
+        let pauses = self.ledger.pauses.iter().filter(move |(scope, _)| match scope {
+            PauseScope::Target(name) => name == job.owner(),
+            PauseScope::Topic(pattern) => pattern.as_str() == topic,
+            PauseScope::Key(paused) => Some(paused.as_str()) == key,
+        });
+        pauses.map(|(_, span)| span)
+    }
+
+    pub(super) fn may_have_been_quarantined(&self, job: &Job, by: Moment) -> bool {
+        // On a database, a quarantine for crashes can begin and end between two views.
+        let is_cause =
+            |call: &Call| call.gives_up() || (call.has_crashed() && !self.world.is_virtual());
+
+        self.calls(job).iter().any(|call| call.span.start < by && is_cause(call))
+            || self.rows(job).iter().any(|(at, row)| *at <= by && row.is_quarantined())
+            || self.acted(&[Command::Quarantine], job, &until(by))
+    }
+
+    /// Whether one of the exceptions of G3 lets later messages overtake this one.
+    pub(super) fn may_have_left_its_place(&self, job: &Job, by: Moment) -> bool {
+        let topic = self.ledger.message(&job.id).map(|sent| sent.topic);
+        let frees_key = self.batch_of(&job.id).is_some()
+            || self.scenario.versions_of(&job.subscriber).any(Definition::continues_after_give_up);
+
+        (frees_key && self.may_have_been_quarantined(job, by))
+            || topic.is_some_and(|topic| !self.always_takes(&job.subscriber, topic))
+            || self.acted(&[Command::Quarantine], job, &until(by))
+            || self.acted(REPEATS, job, &until(by))
+    }
+
+    /// The wait after this many failures in a row, before jitter shortens it by up to half.
+    pub(super) fn backoff(&self, call: &Call, failures: u32) -> Duration {
+        let definition = self.definition(call);
+        let mut first = Duration::from_millis(200);
+        let mut max = SECOND * 60;
+
+        if !call.job.is_give_up() {
+            if definition.has(Setting::NoTransaction) {
+                first = SECOND * 5;
+                max = SECOND * 3_600;
+            }
+            first = self.world.time_of(definition, Setting::BackoffFirst).unwrap_or(first);
+            max = self.world.time_of(definition, Setting::BackoffMax).unwrap_or(max.max(first));
+        }
+        (first * (1 << (failures.clamp(1, 20) - 1))).min(max)
+    }
+
+    /// The calls that a worker was running, one for each transaction.
+    pub(super) fn running(&self, process: usize, at: Moment) -> Vec<&'a Call> {
+        let calls = self.ledger.calls.iter().enumerate().filter(|(place, call)| {
+            call.process == process && call.assignment.start == *place && call.span.contains(&at)
+        });
+        calls.map(|(_, call)| call).collect()
+    }
+
+    pub(super) fn holds_transaction(&self, call: &Call) -> bool {
+        call.job.is_give_up() || !self.definition(call).has(Setting::NoTransaction)
+    }
+}

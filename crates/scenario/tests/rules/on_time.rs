@@ -1,0 +1,326 @@
+//! Rule 3: a message starts soon after the manual says that it may, and never earlier.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use sendoff_core::schedule::Tick;
+use sendoff_core::store::PauseScope;
+
+use super::facts::{CANCELS, DELETES, Facts, REPEATS, REQUEUES, SECOND, last, overlap, until};
+use crate::entries::{Command, Conduct, Fault, Setting};
+use crate::handler::RETRY_AFTER;
+use crate::ledger::{Call, Job, Moment, Sent};
+use crate::scenario::Definition;
+use crate::view::{Row, View};
+
+/// A few polls.
+const STARTS_WITHIN: Duration = Duration::from_secs(4);
+/// How long a delivery waits for an operator who has found it in flight.
+const HANDOVER: Duration = Duration::from_secs(120);
+/// The longest wait of a worker whose handlers cannot start.
+const SLOWDOWN: Duration = Duration::from_secs(5);
+
+pub(super) fn check(facts: &Facts<'_>) {
+    facts.ledger.calls.iter().for_each(|call| is_not_early(facts, call));
+    facts.ledger.sent.iter().for_each(|sent| is_fanned_out(facts, sent));
+
+    let mut idle_since = BTreeMap::new();
+    for view in &facts.ledger.views {
+        let mut still_idle = BTreeMap::new();
+        for row in idle_rows(facts, view) {
+            let since = idle_since.get(&row.job).copied().unwrap_or(view.at);
+            still_idle.insert(&row.job, since);
+            if view.at > since + STARTS_WITHIN {
+                facts.report("a delivery is late", view.at, &row.job);
+            }
+        }
+        idle_since = still_idle;
+        ticks_are_made(facts, view);
+    }
+}
+
+fn is_not_early(facts: &Facts<'_>, call: &Call) {
+    let Call { job, topic, key, .. } = call;
+    let at = call.span.start;
+    if job.is_give_up() {
+        return;
+    }
+
+    let mut pauses = facts.pauses(job, topic, key.as_deref());
+    if pauses.any(|pause| pause.start + SECOND * 3 < at && at < pause.end)
+        && facts.is_calm(&(at..at))
+    {
+        facts.report("a paused delivery ran", at, job);
+    }
+
+    // The ledger's clock and the database's are read at slightly different times.
+    let margin = facts.world.beats(1) / 2;
+    if call.tick.is_some_and(|tick| tick.at > facts.world.origin + at + margin) {
+        facts.report("a tick ran before its time", at, job);
+    }
+
+    let Some(sent) = facts.ledger.message(&job.id) else { return };
+    if sent.due > Some(at + margin) && !facts.acted(&[Command::Retry], job, &until(at)) {
+        facts.report("a delayed message ran early", at, job);
+    }
+
+    // The window is measured from the key's oldest waiting message, which may since have been superseded.
+    let Some(window) = facts.world.time_of(facts.definition(call), Setting::Wait) else { return };
+    let opens_window = |other: &Sent| {
+        let other_job = Job::new(&job.subscriber, &other.id);
+        other.key == sent.key
+            && (other.id == sent.id
+                || !facts.is_applied(&other_job, at)
+                || facts.acted(REPEATS, &other_job, &until(at)))
+            && (other.transaction.start + window < at + margin
+                || facts.acted(REQUEUES, &other_job, &until(at)))
+    };
+    let has_window = key.is_some() && sent.batch.is_none() && facts.is_calm(&last(window, at));
+    if has_window && !facts.ledger.sent.iter().any(opens_window) {
+        facts.report("an update ran within its window", at, job);
+    }
+}
+
+fn is_fanned_out(facts: &Facts<'_>, sent: &Sent) {
+    let due = sent.due.unwrap_or(sent.transaction.end);
+    let Some(view) = facts.ledger.views.iter().find(|view| view.at > due + STARTS_WITHIN) else {
+        return;
+    };
+
+    // The pause of a topic or key holds messages in the outbox, and the rest of their keys.
+    let span = due..view.at;
+    let is_paused = facts
+        .ledger
+        .pauses
+        .iter()
+        .any(|(scope, pause)| !matches!(scope, PauseScope::Target(_)) && overlap(pause, &span));
+    if is_paused || !facts.is_calm(&span) {
+        return;
+    }
+
+    for job in facts.owed(&sent.id, sent.topic) {
+        let has_arrived = facts.rows(&job).iter().any(|(at, _)| *at <= view.at)
+            || facts.calls(&job).iter().any(|call| call.span.start < view.at);
+        let may_be_gone = [DELETES, CANCELS, &[Command::Quarantine]]
+            .iter()
+            .any(|commands| facts.acted(commands, &job, &until(view.at)))
+            || facts.ever_has(&job.subscriber, Setting::Latest);
+        if !has_arrived && !may_be_gone && facts.always_takes(&job.subscriber, sent.topic) {
+            facts.report("a message stays in the outbox", view.at, job);
+        }
+    }
+}
+
+/// The first delivery of each key that has no documented reason to wait.
+fn idle_rows<'a>(facts: &Facts<'_>, view: &'a View) -> Vec<&'a Row> {
+    if !facts.is_calm(&(view.at..view.at)) {
+        return Vec::new();
+    }
+
+    let mut lines = BTreeMap::<_, Vec<_>>::new();
+    for row in &view.rows {
+        if !row.is_quarantined() || holds_key(facts, row, view.at) {
+            let key = row.key.as_ref().unwrap_or(&row.job.id);
+            lines.entry((&row.job.subscriber, key)).or_default().push(row);
+        }
+    }
+
+    let is_idle = |line: &Vec<&Row>| {
+        let job = &line[0].job;
+        facts.current(job.owner(), view.at).is_some_and(|definition| {
+            !line.iter().any(|row| must_wait(facts, definition, row, view.at))
+                && !is_in_window(facts, line[0], view.at)
+                && !is_slowed(facts, &job.subscriber, view.at)
+                && has_free_handler(facts, definition, job, view.at)
+        })
+    };
+    lines.into_values().filter(is_idle).map(|line| line[0]).collect()
+}
+
+fn holds_key(facts: &Facts<'_>, row: &Row, at: Moment) -> bool {
+    matches!(row.reason.as_deref(), Some("attempts" | "permanent"))
+        && facts.batch_of(&row.job.id).is_none()
+        && facts.current(&row.job.subscriber, at).is_some_and(|own| !own.continues_after_give_up())
+}
+
+fn must_wait(facts: &Facts<'_>, definition: &Definition, row: &Row, at: Moment) -> bool {
+    let Row { job, topic, key, .. } = row;
+    let has_handler = match job.is_give_up() {
+        true => definition.has(Setting::OnGiveUp),
+        false => definition.is_schedule() || definition.topics.contains(&topic.as_str()),
+    };
+    let awaits_operator = facts.ledger.acts.iter().any(|act| {
+        act.was_in_flight
+            && act.id.as_ref() == Some(&job.id)
+            && last(HANDOVER, at).contains(&act.span.end)
+    });
+
+    row.is_quarantined()
+        || !has_handler
+        || awaits_operator
+        || facts.pauses(job, topic, key.as_deref()).any(|pause| pause.contains(&at))
+        || runs_or_backs_off(facts, job, at)
+}
+
+fn runs_or_backs_off(facts: &Facts<'_>, job: &Job, at: Moment) -> bool {
+    let waits = |call: &&Call| {
+        let wait = match call.conduct {
+            Conduct::Postpones => facts.world.beats(RETRY_AFTER),
+            _ if call.may_use_attempt() => facts.backoff(call, failures_max(facts, call)),
+            _ => Duration::ZERO,
+        };
+
+        // A retry ends the wait, once the failure is stored.
+        let stored_at = call.span.end + SECOND;
+        let is_hastened = !job.is_give_up()
+            && facts
+                .acts(&[Command::Retry], job)
+                .any(|act| (stored_at..at).contains(&act.span.start) && facts.is_calm(&act.span));
+        at < stored_at + wait + lateness(facts, call) && !is_hastened
+    };
+
+    // Each quarantine of a message makes another give-up delivery, and those wait independently.
+    let count = if job.is_give_up() { usize::MAX } else { 1 };
+    facts.calls(job).iter().rev().filter(|call| call.span.start < at).take(count).any(waits)
+}
+
+/// A wait begins when its result is stored, which a fault can delay.
+fn lateness(facts: &Facts<'_>, call: &Call) -> Duration {
+    let mut stored_at = call.span.end;
+    for (fault, span) in &facts.ledger.faults {
+        let blocks = matches!(fault, Fault::Outage | Fault::Freeze | Fault::LostReplies);
+        if blocks && overlap(span, &(call.span.end..stored_at + SECOND)) {
+            stored_at = stored_at.max(span.end + SLOWDOWN);
+        }
+    }
+    stored_at - call.span.end
+}
+
+/// An update or a tick may inherit the failures of those that it has replaced.
+fn failures_max(facts: &Facts<'_>, call: &Call) -> u32 {
+    let subscriber = call.job.subscriber.as_str();
+    let inherits = call.tick.is_some() || facts.ever_has(subscriber, Setting::Latest);
+    let line = call.key.as_deref().and_then(|key| facts.lines.get(&(subscriber, key)));
+    let Some(line) = line else { return call.attempt };
+    if !inherits {
+        return call.attempt;
+    }
+
+    let earlier = line.iter().rev().filter(|other| other.span.start <= call.span.start);
+    let failures =
+        earlier.take_while(|other| !other.is_applied).filter(|other| other.may_use_attempt());
+    call.attempt.max(failures.count().try_into().unwrap())
+}
+
+fn is_in_window(facts: &Facts<'_>, row: &Row, at: Moment) -> bool {
+    let job = &row.job;
+    let windows = facts
+        .scenario
+        .versions_of(&job.subscriber)
+        .map(|own| facts.world.time_of(own, Setting::Wait));
+    let Some(window) = windows.max().flatten() else { return false };
+
+    let recently = last(window, at);
+    let sent_at = match facts.ledger.message(&job.id) {
+        Some(sent) if sent.batch.is_some() || sent.key.is_none() => return false,
+        Some(sent) => sent.due.unwrap_or(sent.transaction.end),
+        None => facts.rows(job)[0].0,
+    };
+
+    // A retry ends a window that has begun.
+    let is_hastened = facts.acts(&[Command::Retry], job).any(|act| {
+        let view = facts.ledger.views.iter().rfind(|view| view.at < act.span.start).unwrap();
+        let first = view
+            .rows
+            .iter()
+            .find(|other| other.job.subscriber == job.subscriber && other.key == row.key);
+        (sent_at + SECOND * 2..at).contains(&act.span.start) && first == Some(row)
+    });
+    (sent_at > recently.start && !is_hastened) || facts.acted(REPEATS, job, &recently)
+}
+
+/// Whether a handler has paused the subscriber, or could not start.
+fn is_slowed(facts: &Facts<'_>, subscriber: &str, at: Moment) -> bool {
+    let calls = facts
+        .ledger
+        .calls
+        .iter()
+        .rev()
+        .filter(|call| call.span.start < at && call.job.subscriber == subscriber);
+    calls.into_iter().any(|call| {
+        let wait = match call.conduct {
+            Conduct::Throttles => facts.world.beats(RETRY_AFTER) + SECOND,
+            Conduct::Unavailable | Conduct::Stuck => SLOWDOWN,
+            _ => return false,
+        };
+        at < call.span.end + wait + lateness(facts, call)
+    })
+}
+
+fn has_free_handler(facts: &Facts<'_>, definition: &Definition, job: &Job, at: Moment) -> bool {
+    let places = facts.scenario.concurrency;
+    let mut workers =
+        facts.ledger.processes.iter().enumerate().filter(|(_, process)| process.span.contains(&at));
+
+    workers.any(|(process, _)| {
+        let mut running = facts.running(process, at);
+        let own = running.iter().filter(|call| call.job.subscriber == job.subscriber).count();
+        if !job.is_give_up() {
+            if own >= definition.get(Setting::Concurrency).unwrap_or(10) as usize {
+                return false;
+            }
+            if definition.has(Setting::NoTransaction) {
+                return true;
+            }
+        }
+
+        // A quarter of the places is kept for idle subscribers. Schedules must not take those.
+        running.retain(|call| facts.holds_transaction(call));
+        let ticks =
+            running.iter().filter(|call| call.tick.is_some() && !call.job.is_give_up()).count();
+        if own > 0 || (definition.is_schedule() && ticks > 0) {
+            return running.len() + places.div_ceil(4) < places;
+        }
+        running.len() < places || (ticks > 1 && ticks == places && !job.is_give_up())
+    })
+}
+
+/// A backoff never delays a schedule's next time.
+fn ticks_are_made(facts: &Facts<'_>, view: &View) {
+    let recently = last(STARTS_WITHIN, view.at);
+    if !facts.is_calm(&recently) {
+        return;
+    }
+
+    for status in &view.subscribers {
+        let name = status.name.as_str();
+        let Some(schedule) = &status.schedule else { continue };
+        let Some(definition) = facts.current(name, view.at) else { continue };
+
+        // Virtual time starts at a multiple of every interval.
+        let interval = facts.world.interval(definition).as_secs();
+        let due = Duration::from_secs(recently.start.as_secs() / interval * interval);
+        let is_made = schedule.last_at.unwrap_or(facts.world.origin) >= facts.world.origin + due;
+        if is_made || !facts.is_calm(&(due..view.at)) {
+            continue;
+        }
+
+        let calls = facts.lines.get(&(name, name)).map_or(&[][..], Vec::as_slice);
+        let is_blocking = |row: &Row| {
+            row.job.subscriber == name
+                && row.topic == Tick::TOPIC
+                && !row.is_quarantined()
+                && (row.is_claimed
+                    || definition.has(Setting::PeriodMax)
+                    || facts.may_have_been_quarantined(&row.job, view.at))
+        };
+        let mut views =
+            facts.ledger.views.iter().filter(|other| overlap(&recently, &(other.at..other.at)));
+        let is_busy = calls.iter().any(|call| overlap(&call.span, &recently))
+            || is_slowed(facts, name, recently.start)
+            || views.any(|other| other.rows.iter().any(is_blocking));
+        if !is_busy {
+            facts.report("a tick is late", view.at, name);
+        }
+    }
+}

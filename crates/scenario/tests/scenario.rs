@@ -1,0 +1,296 @@
+//! Draws a scenario. Each seed leaves out half of the entries, so that the others meet often.
+//!
+//! Times are in *beats*. A beat is a second of virtual time, and less on a real database.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use fastrand::Rng;
+
+use crate::entries::{Command, Conduct, Entry, Extent, Fault, Feature, Plan, Setting, Shape};
+
+pub(crate) const TOPICS: [&str; 2] = ["changed", "deleted"];
+pub(crate) const OTHER_TOPIC: &str = "other";
+pub(crate) const CONTINUATION_TOPIC: &str = "finished";
+pub(crate) const KEYS: [&str; 3] = ["ada", "bob", "cy"];
+pub(crate) const RETIRED: &str = "retired";
+pub(crate) const FINISHER: &str = "finisher";
+
+#[derive(Debug)]
+pub(crate) struct Scenario {
+    pub(crate) workers: usize,
+    pub(crate) concurrency: usize,
+    pub(crate) features: Vec<Feature>,
+    /// The subscribers at the start, and after each deploy that changes them.
+    pub(crate) versions: Vec<Vec<Definition>>,
+    /// Each event follows a wait, in tenths of a beat.
+    pub(crate) events: Vec<(u32, Event)>,
+    /// For how many further beats the handlers misbehave.
+    pub(crate) aftermath: u32,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Definition {
+    pub(crate) name: &'static str,
+    pub(crate) topics: Vec<&'static str>,
+    pub(crate) settings: BTreeMap<Setting, u32>,
+    /// The first habit that applies decides what a call does.
+    pub(crate) habits: Vec<(Conduct, Extent)>,
+    pub(crate) give_up_habits: Vec<(Conduct, Extent)>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Event {
+    Send(Vec<Draft>),
+    FanOut(Vec<Plan>, Vec<Draft>),
+    Command(Command),
+    Fault(Fault),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Draft {
+    pub(crate) topic: &'static str,
+    pub(crate) key: &'static str,
+    pub(crate) shape: Option<Shape>,
+}
+
+impl Definition {
+    pub(crate) fn has(&self, setting: Setting) -> bool {
+        self.settings.contains_key(&setting)
+    }
+
+    pub(crate) fn get(&self, setting: Setting) -> Option<u32> {
+        self.settings.get(&setting).copied()
+    }
+
+    pub(crate) fn is_schedule(&self) -> bool {
+        self.topics.is_empty()
+    }
+
+    pub(crate) fn continues_after_give_up(&self) -> bool {
+        self.is_schedule() || self.has(Setting::Continue) || self.has(Setting::Latest)
+    }
+}
+
+impl Scenario {
+    pub(crate) fn draw(seed: u64) -> Self {
+        let mut swarm = Swarm::new(seed);
+        let mut versions = vec![swarm.subscribers()];
+        let mut events = Vec::new();
+
+        for _ in 0..swarm.rng.u32(15..40) {
+            let event = swarm.event();
+            if let Event::Fault(fault @ (Fault::NewOptions | Fault::NewTopics)) = event {
+                versions.push(swarm.changed(versions.last().unwrap(), fault));
+            }
+            events.push((swarm.pick(&[0, 0, 1, 3, 10, 10, 30]), event));
+        }
+
+        // Some rules take a minute to apply.
+        if swarm.rng.u8(..8) == 0 {
+            let place = swarm.rng.usize(events.len() / 2..events.len());
+            events[place].0 = 800;
+        }
+
+        Self {
+            workers: swarm.pick(&[1, 1, 2, 2, 3]),
+            concurrency: swarm.pick(&[1, 2, 4]),
+            features: half(&mut swarm.rng),
+            aftermath: swarm.pick(&[0, 8, 15]),
+            versions,
+            events,
+        }
+    }
+
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+
+    pub(crate) fn versions_of(&self, name: &str) -> impl Iterator<Item = &Definition> {
+        self.versions.iter().flatten().filter(move |definition| definition.name == name)
+    }
+}
+
+impl fmt::Display for Definition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {:?} {:?} {:?}", self.name, self.topics, self.settings, self.habits)?;
+        if self.has(Setting::OnGiveUp) {
+            write!(f, ", on give-up {:?}", self.give_up_habits)?;
+        }
+        Ok(())
+    }
+}
+
+/// The entries that one seed draws from.
+struct Swarm {
+    rng: Rng,
+    settings: Vec<Setting>,
+    shapes: Vec<Shape>,
+    plans: Vec<Plan>,
+    conducts: Vec<Conduct>,
+    extents: Vec<Extent>,
+    commands: Vec<Command>,
+    faults: Vec<Fault>,
+    keys: &'static [&'static str],
+    has_batches: bool,
+    has_long_outage: bool,
+}
+
+fn half<E: Entry>(rng: &mut Rng) -> Vec<E> {
+    let mut entries = E::ALL.to_vec();
+    entries.retain(|_| rng.bool());
+    entries
+}
+
+impl Swarm {
+    fn new(seed: u64) -> Self {
+        let mut rng = Rng::with_seed(seed);
+
+        // Faults excuse delays, so a third of the seeds have none.
+        let faults = if rng.u8(..3) == 0 { Vec::new() } else { half(&mut rng) };
+        Self {
+            settings: half(&mut rng),
+            shapes: half(&mut rng),
+            plans: half(&mut rng),
+            conducts: half(&mut rng),
+            extents: half(&mut rng),
+            commands: half(&mut rng),
+            keys: &KEYS[..rng.usize(1..=KEYS.len())],
+            has_batches: rng.u8(..3) > 0,
+            has_long_outage: faults.contains(&Fault::DaysPass),
+            faults,
+            rng,
+        }
+    }
+
+    fn pick<T: Copy>(&mut self, values: &[T]) -> T {
+        values[self.rng.usize(..values.len())]
+    }
+
+    fn subscribers(&mut self) -> Vec<Definition> {
+        let mut wanted = vec![("search", TOPICS.to_vec())];
+        if self.rng.bool() {
+            wanted.push(("email", TOPICS[..1].to_vec()));
+        }
+        if self.has_batches {
+            wanted.push((FINISHER, vec![CONTINUATION_TOPIC]));
+        }
+        if self.settings.contains(&Setting::Every) {
+            let names = &["report", "cleanup"][..self.rng.usize(1..=2)];
+            wanted.extend(names.iter().map(|name| (*name, Vec::new())));
+        }
+
+        let define = |(name, topics): (_, Vec<_>)| Definition {
+            name,
+            settings: self.options(topics.is_empty()),
+            topics,
+            habits: self.habits(),
+            give_up_habits: self.habits(),
+        };
+        wanted.into_iter().map(define).collect()
+    }
+
+    fn options(&mut self, is_schedule: bool) -> BTreeMap<Setting, u32> {
+        let mut chosen = BTreeMap::new();
+        for setting in self.settings.clone() {
+            let values: &[u32] = match setting {
+                Setting::Every | Setting::Cron | Setting::PeriodMax if !is_schedule => continue,
+                Setting::Every => &[2, 5, 12],
+                _ if self.rng.u8(..3) == 0 => continue,
+                Setting::Cron if self.rng.bool() => continue,
+                Setting::Latest if is_schedule => continue,
+                Setting::Wait if !chosen.contains_key(&Setting::Latest) => continue,
+                Setting::BatchMax if chosen.contains_key(&Setting::NoTransaction) => continue,
+                // Short steps through two days would take too long.
+                Setting::PeriodMax if self.has_long_outage => &[30_000],
+                Setting::PeriodMax => &[12, 20, 60],
+                Setting::BatchMax => &[2, 10],
+                Setting::Concurrency | Setting::Isolation | Setting::AttemptsMax => &[1, 2, 3],
+                Setting::Timeout => &[2, 8],
+                Setting::BackoffFirst => &[1, 1, 4, 600],
+                Setting::BackoffMax if chosen.get(&Setting::BackoffFirst) > Some(&4) => &[3_600],
+                Setting::BackoffMax => &[4, 3_600],
+                Setting::Wait => &[1, 8],
+                Setting::Cron
+                | Setting::NoTransaction
+                | Setting::Continue
+                | Setting::Latest
+                | Setting::OnGiveUp => &[1],
+            };
+            chosen.insert(setting, self.pick(values));
+        }
+        chosen
+    }
+
+    fn habits(&mut self) -> Vec<(Conduct, Extent)> {
+        let mut habits = Vec::new();
+        for _ in 0..self.pick(&[0, 1, 1, 2]) {
+            // Most rules are about plain failures and quarantines, so those get more weight.
+            let conduct = match self.rng.u8(..8) {
+                0 => Some(Conduct::Fails),
+                1 => Some(Conduct::Rejects),
+                _ => self.rng.choice(&self.conducts).copied(),
+            };
+            habits.extend(conduct.zip(self.rng.choice(&self.extents).copied()));
+        }
+        habits
+    }
+
+    fn changed(&mut self, subscribers: &[Definition], fault: Fault) -> Vec<Definition> {
+        let mut subscribers = subscribers.to_vec();
+        if fault == Fault::NewTopics {
+            let topics = [TOPICS[0], TOPICS[1], OTHER_TOPIC];
+            subscribers[0].topics = topics[..self.rng.usize(1..=topics.len())].to_vec();
+        } else {
+            let changed = self.rng.choice(&mut subscribers).unwrap();
+            changed.settings = self.options(changed.is_schedule());
+        }
+        subscribers
+    }
+
+    fn event(&mut self) -> Event {
+        match self.rng.u8(..20) {
+            0..8 if !self.commands.is_empty() => {
+                Event::Command(*self.rng.choice(&self.commands).unwrap())
+            }
+            8..10 if !self.faults.is_empty() => {
+                let fault = *self.rng.choice(&self.faults).unwrap();
+
+                // After a week, inboxes would forget and barriers would expire.
+                if fault == Fault::DaysPass {
+                    self.faults.retain(|other| *other != fault);
+                }
+                Event::Fault(fault)
+            }
+            10..12 if self.has_batches => self.batch(),
+            _ => {
+                let count = self.pick(&[1, 1, 1, 3]);
+                Event::Send(self.drafts(count))
+            }
+        }
+    }
+
+    fn batch(&mut self) -> Event {
+        let mut plans = self.plans.clone();
+        plans.retain(|_| self.rng.u8(..3) == 0);
+
+        let count = match plans.first() {
+            Some(Plan::Empty) => 0,
+            Some(Plan::Single) => 1,
+            _ => self.rng.usize(2..6),
+        };
+        Event::FanOut(plans, self.drafts(count))
+    }
+
+    fn drafts(&mut self, count: usize) -> Vec<Draft> {
+        let draft = |_| Draft {
+            topic: TOPICS[usize::from(self.rng.u8(..5) == 0)],
+            key: self.pick(self.keys),
+            shape: match self.rng.u8(..3) {
+                0 => self.rng.choice(&self.shapes).copied(),
+                _ => None,
+            },
+        };
+        (0..count).map(draft).collect()
+    }
+}
