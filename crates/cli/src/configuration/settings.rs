@@ -63,10 +63,12 @@ settings! { RELAY:
     RELAY_HOLD = Setting::new("relay.hold", Kind::Word(&["key", "all", "none"]))
         .default("key").flag("hold", "SCOPE").help("Which later messages wait for a failed one; a layout defaults to all");
     RELAY_RESOLVE_MEMBERS = Setting::new("relay.resolve_members", Kind::Word(&["on-ack", "on-publish"]))
-        .default("on-ack").help("When a batch's member succeeds if only a target takes it; needs lanes and a subscriber");
+        .default("on-ack").help("When a batch's member succeeds if only a target takes it; needs lanes");
     RELAY_DRAIN = Setting::new("relay.drain", Kind::Duration)
         .default("0s").flag("drain", "DURATION")
         .help("How long to keep fetching new messages after a stop signal");
+    RELAY_SCHEDULES = Setting::new("relay.schedules", Kind::Word(&["on", "off"]))
+        .default("on").help("Whether a worker makes the ticks of its schedules");
     RELAY_CANCEL_AFTER = Setting::new("relay.cancel_after", Kind::Duration)
         .default("10s").flag("cancel-after", "DURATION")
         .help("When to cancel in-flight publishes after a stop signal; longer than the drain");

@@ -105,7 +105,7 @@ impl Routes {
     }
 
     /// Lets a confirmed publish resolve a batch's member that no subscriber takes. Otherwise such a member
-    /// waits for an acknowledgement. This needs lanes, and an outbox that has a subscriber.
+    /// waits for an acknowledgement. This needs lanes.
     #[must_use]
     pub fn resolving_members(self) -> Self {
         Self { resolves_members: true, ..self }
@@ -261,6 +261,11 @@ impl RoutesBuilder {
                 Ok((topics, place))
             })
             .collect::<Result<Vec<_>>>()?;
+
+        for (topics, _) in &rules {
+            topics.log_warning();
+        }
+
         let takes_all = rules.first().filter(|(topics, _)| *topics == TopicPattern::any());
         Ok(Routes {
             resolves_members: false,

@@ -1,13 +1,13 @@
 //! The migrations, and the objects that they create.
 
 /// The version that this program needs.
-pub(super) const VERSION: u32 = 14;
+pub(super) const VERSION: u32 = 15;
 
 /// The oldest schema version whose programs can use [`VERSION`].
 pub(super) const USABLE_FROM: u32 = 2;
 
 /// Every migration is idempotent.
-pub(super) const MIGRATIONS: [(u32, &str); 14] = [
+pub(super) const MIGRATIONS: [(u32, &str); 15] = [
     (1, include_str!("migrations/0001_outbox.sql")),
     (
         2,
@@ -95,6 +95,13 @@ pub(super) const MIGRATIONS: [(u32, &str); 14] = [
             include_str!("migrations/0014_batches.sql"),
             include_str!("migrations/0014_coordinator.sql"),
             include_str!("migrations/0014_schedules.sql"),
+        ),
+    ),
+    (
+        15,
+        concat!(
+            include_str!("migrations/0015_schedules.sql"),
+            include_str!("migrations/0015_batches.sql")
         ),
     ),
 ];
@@ -274,6 +281,8 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "barrier_name_text",
     "barrier_is_batch",
     "barrier_renew",
+    "barrier_late",
+    "barrier_expire_with_parent",
     "barrier_answered_by",
     "barrier_abort",
     "barrier_guard",

@@ -125,7 +125,7 @@ pub(super) const NOW: &str = concat!("SELECT ", now!());
 
 // Schema.
 
-pub(super) const MIGRATIONS: [&str; 10] = [
+pub(super) const MIGRATIONS: [&str; 11] = [
     include_str!("migrations/0001_outbox.sql"),
     include_str!("migrations/0002_barrier.sql"),
     concat!(
@@ -143,6 +143,11 @@ pub(super) const MIGRATIONS: [&str; 10] = [
         include_str!("migrations/0010_batches.sql"),
         "\n",
         include_str!("migrations/0010_schedules.sql")
+    ),
+    concat!(
+        include_str!("migrations/0011_schedules.sql"),
+        "\n",
+        include_str!("migrations/0011_batches.sql")
     ),
 ];
 

@@ -1,5 +1,7 @@
 //! Reads barrier status and outcomes.
 
+use std::collections::BTreeMap;
+
 use sendoff_core::barrier::{
     BarrierId, BarrierState, Evidence, EvidenceKind, Json, MemberName, MemberOutcome, OnDeadline,
     Outcome, Outcomes, Page, Parent, Reason, Status, Which, Why,
@@ -79,6 +81,15 @@ pub(super) async fn status<A: Executor>(
     Ok(row.map(Status::from))
 }
 
+pub(super) async fn status_without_value<A: Executor>(
+    executor: &mut A,
+    id: &BarrierId,
+) -> Result<Option<Status>, A::Error> {
+    let row: Option<BarrierRow> =
+        executor.ask(call(sql::BARRIER_STATE_WITHOUT_VALUE, id, [])).await?;
+    Ok(row.map(Status::from))
+}
+
 pub(super) async fn list<A: Executor>(
     executor: &mut A,
     tenant: &str,
@@ -128,6 +139,20 @@ pub(super) async fn outcomes<A: Executor>(
         let next_after = members.last().filter(|_| full).map(|last| last.member.clone());
         Outcomes { members, next_after }
     }))
+}
+
+pub(super) async fn late_outcomes<A: Executor>(
+    executor: &mut A,
+    id: &BarrierId,
+    members: &[MemberName],
+) -> Result<BTreeMap<MemberName, Outcome>, A::Error> {
+    let names = Param::Names(members.iter().map(MemberName::as_bytes).collect());
+    let outcomes: Vec<Option<String>> = executor.ask(call(sql::BARRIER_LATE, id, [names])).await?;
+
+    let late = members.iter().zip(outcomes);
+    Ok(late
+        .filter_map(|(name, outcome)| Some((name.clone(), Outcome::decode(&outcome?))))
+        .collect())
 }
 
 #[derive(Debug, Deserialize)]
