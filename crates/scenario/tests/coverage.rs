@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::entries::{self, Command, Conduct, Entry, Setting};
 
 /// With this many seeds, every entry must take effect.
-const SEEDS_FOR_ENTRIES: u64 = 100;
+const SEEDS_FOR_ENTRIES: u64 = 400;
 /// With this many seeds, every two entries must take effect in the same run.
 const SEEDS_FOR_PAIRS: u64 = 5_000;
 

@@ -229,7 +229,9 @@ impl Host {
         if world.scenario.has(Feature::Target) {
             builder = builder.routes(Routes::single(link).unless_subscribed().resolving_members());
         }
-        //NEW if !self.makes_ticks { builder = builder.without_ticks(); }
+        if !self.makes_ticks {
+            builder = builder.without_ticks();
+        }
 
         for definition in &world.scenario.versions[self.version] {
             builder = builder.subscribe(self.subscriber(definition));
@@ -259,7 +261,7 @@ impl Host {
                 Setting::Every | Setting::Cron | Setting::NoTransaction | Setting::BatchMax => {
                     subscriber
                 }
-                Setting::PeriodMax => subscriber, //NEW
+                Setting::PeriodMax => subscriber.period_max(time),
                 Setting::Concurrency => subscriber.concurrency(value as usize),
                 Setting::Timeout => subscriber.timeout(time),
                 Setting::Isolation => subscriber.isolation(match value {

@@ -177,7 +177,13 @@ impl Model {
         let world = &self.host.world;
         let time = match conduct {
             Conduct::Slow => world.beats(7).min(timeout * 3 / 4),
-            Conduct::Hangs if self.holds_transaction() => timeout,
+            // A client answers for a tick only once its handler has returned.
+            Conduct::Hangs
+                if self.is_give_up
+                    || (self.holds_transaction() && !self.definition.is_schedule()) =>
+            {
+                timeout
+            }
             Conduct::Hangs => timeout + world.beats(12),
             // The worker repeats an abandoned call at once.
             Conduct::Abandons => world.beats(1),

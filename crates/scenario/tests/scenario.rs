@@ -78,7 +78,7 @@ impl Scenario {
         let mut versions = vec![swarm.subscribers()];
         let mut events = Vec::new();
 
-        for _ in 0..swarm.rng.u32(15..40) {
+        for _ in 0..swarm.rng.u32(12..32) {
             let event = swarm.event();
             if let Event::Fault(fault @ (Fault::NewOptions | Fault::NewTopics)) = event {
                 versions.push(swarm.changed(versions.last().unwrap(), fault));
@@ -87,16 +87,16 @@ impl Scenario {
         }
 
         // Some rules take a minute to apply.
-        if swarm.rng.u8(..8) == 0 {
+        if swarm.rng.u8(..10) == 0 {
             let place = swarm.rng.usize(events.len() / 2..events.len());
             events[place].0 = 800;
         }
 
         Self {
-            workers: swarm.pick(&[1, 1, 2, 2, 3]),
+            workers: swarm.pick(&[1, 1, 1, 2, 2, 3]),
             concurrency: swarm.pick(&[1, 2, 4]),
             features: half(&mut swarm.rng),
-            aftermath: swarm.pick(&[0, 8, 15]),
+            aftermath: if swarm.plight.is_some() { 20 } else { swarm.pick(&[0, 8]) },
             versions,
             events,
         }
@@ -134,6 +134,8 @@ struct Swarm {
     keys: &'static [&'static str],
     has_batches: bool,
     has_long_outage: bool,
+    /// One thing goes wrong for long, and little else happens. Some rules need that much time to apply.
+    plight: Option<Conduct>,
 }
 
 fn half<E: Entry>(rng: &mut Rng) -> Vec<E> {
@@ -146,15 +148,27 @@ impl Swarm {
     fn new(seed: u64) -> Self {
         let mut rng = Rng::with_seed(seed);
 
-        // Faults excuse delays, so a third of the seeds have none.
-        let faults = if rng.u8(..3) == 0 { Vec::new() } else { half(&mut rng) };
+        let plights =
+            [Conduct::Slow, Conduct::Hangs, Conduct::Fails, Conduct::Rejects, Conduct::Crashes];
+        let plight = if rng.u8(..3) == 0 { rng.choice(plights) } else { None };
+
+        // Faults excuse delays, so half of the seeds have none.
+        let is_calm = plight.is_some() || rng.u8(..4) == 0;
+        let faults = if is_calm { Vec::new() } else { half(&mut rng) };
+        let mut commands = half(&mut rng);
+        if plight.is_some() {
+            rng.shuffle(&mut commands);
+            commands.truncate(2);
+        }
+
         Self {
             settings: half(&mut rng),
             shapes: half(&mut rng),
             plans: half(&mut rng),
             conducts: half(&mut rng),
             extents: half(&mut rng),
-            commands: half(&mut rng),
+            commands,
+            plight,
             keys: &KEYS[..rng.usize(1..=KEYS.len())],
             has_batches: rng.u8(..3) > 0,
             has_long_outage: faults.contains(&Fault::DaysPass),
@@ -223,6 +237,14 @@ impl Swarm {
     }
 
     fn habits(&mut self) -> Vec<(Conduct, Extent)> {
+        if let Some(conduct) = self.plight {
+            return if self.rng.u8(..3) == 0 {
+                Vec::new()
+            } else {
+                vec![(conduct, Extent::Always)]
+            };
+        }
+
         let mut habits = Vec::new();
         for _ in 0..self.pick(&[0, 1, 1, 2]) {
             // Most rules are about plain failures and quarantines, so those get more weight.

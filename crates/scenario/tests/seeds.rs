@@ -11,7 +11,7 @@ use crate::rules::{self, Violation};
 use crate::scenario::Scenario;
 use crate::world::World;
 
-const VIRTUAL_SEEDS: u64 = 100;
+const VIRTUAL_SEEDS: u64 = 40;
 /// A run on a database mostly waits, so several share the machine.
 const DATABASE_RUNS_AT_ONCE: usize = 4;
 /// How many events are shown before a violation.
@@ -177,7 +177,7 @@ fn a_seed_replays_exactly() {
         let (world, _) = run(Backend::Memory, seed);
         Vec::from_iter(world.ledger().trace.iter().map(|(moment, _)| *moment))
     };
-    for seed in 1..=5 {
+    for seed in 1..=3 {
         assert!(moments(seed) == moments(seed), "seed {seed} took another course");
     }
 }

@@ -1,6 +1,8 @@
 //! What an operator sees at one moment.
 
-use sendoff_core::barrier::{BarrierId, MemberOutcome, Page, Status, Which};
+use std::collections::BTreeMap;
+
+use sendoff_core::barrier::{BarrierId, MemberName, MemberOutcome, Outcome, Page, Status, Which};
 use sendoff_core::message::split_subscriber;
 use sendoff_core::store::delivery::{DeliveryFilter, DeliveryState, SubscriberStatus};
 use sendoff_core::store::{MessageStatus, Place, WaitsFor};
@@ -37,6 +39,7 @@ pub(crate) struct BatchView {
     pub(crate) status: Status,
     /// Read only when the status has changed, and in the recovery.
     pub(crate) members: Vec<MemberOutcome>,
+    pub(crate) late: BTreeMap<MemberName, Outcome>,
 }
 
 impl Row {
@@ -110,15 +113,18 @@ async fn batches(world: &World) -> Vec<BatchView> {
             ));
         }
 
+        let id = BarrierId::new(&status.id).unwrap();
         let mut members = Vec::new();
         if has_changed || *world.is_healed.borrow() {
             for which in [Which::Pending, Which::Missing, Which::Resolved] {
-                let id = BarrierId::new(&status.id).unwrap();
-                let page = Page { id, which, after: None, limit: ROWS_MAX, only: None };
+                let page = Page { id: id.clone(), which, after: None, limit: ROWS_MAX, only: None };
                 members.extend(barriers.barrier_outcomes(&page).await.unwrap().unwrap().members);
             }
         }
-        views.push(BatchView { status, members });
+
+        let names = Vec::from_iter(members.iter().map(|listed| listed.member.clone()));
+        let late = barriers.barrier_late_outcomes(&id, &names).await.unwrap();
+        views.push(BatchView { status, members, late });
     }
     views
 }

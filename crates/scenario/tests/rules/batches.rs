@@ -99,19 +99,21 @@ fn outcome_has_a_cause(facts: &Facts<'_>, member: &MemberOutcome, at: Moment) {
 }
 
 /// In the end, a batch says what became of each message, also after a cancellation, a deadline or a repair.
-fn results_are_final(facts: &Facts<'_>, BatchView { status, members }: &BatchView) {
+fn results_are_final(facts: &Facts<'_>, BatchView { status, members, late }: &BatchView) {
     for sent in facts.ledger.sent.iter().filter(|sent| sent.batch.as_ref() == Some(&status.id)) {
         let Some(member) = members.iter().find(|member| member.member.as_text() == Some(&sent.id))
         else {
+            // Additions to a batch that has ended in success are ordinary messages.
             continue;
         };
         if is_overruled(facts, sent) {
             continue;
         }
 
-        let reported = member.outcome.as_ref().map(Outcome::is_ok);
+        let reported = late.get(&member.member).or(member.outcome.as_ref()).map(Outcome::is_ok);
         let kind = match (reported, has_succeeded(facts, sent, NEVER)) {
             (Some(true), false) => "a member succeeded without running",
+            (None, false) => "a batch hides a member that did not run",
             (None, true) => "a batch hides a member that ran",
             (Some(false), true) if !has_other_failure(facts, sent) => {
                 "a repaired member is reported as failed"

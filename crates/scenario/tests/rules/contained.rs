@@ -35,7 +35,7 @@ pub(super) fn check(facts: &Facts<'_>) {
     for (id, at) in &facts.ledger.published {
         let job = Job::new("", id);
         let is_late = facts.acts(CANCELS, &job).any(|act| act.span.end + SECOND < *at);
-        if is_late && facts.is_calm(&(*at..*at)) && !facts.acted(REPEATS, &job, &until(*at)) {
+        if is_late && facts.is_calm(&(*at..*at)) && facts.stays_member(&job) {
             facts.report("a cancelled member was published", *at, id);
         }
     }
@@ -44,7 +44,8 @@ pub(super) fn check(facts: &Facts<'_>) {
 fn keeps_limits(facts: &Facts<'_>, call: &Call) {
     let definition = facts.definition(call);
     let running = facts.running(call.process, call.span.start);
-    let transactions = running.iter().filter(|other| facts.holds_transaction(other)).count();
+    let transactions =
+        running.iter().filter(|other| facts.holds_transaction(other, call.span.start)).count();
     let own = running.iter().filter(|other| other.job.subscriber == call.job.subscriber).count();
 
     let own_max = definition.get(Setting::Concurrency).unwrap_or(100) as usize;
@@ -63,7 +64,7 @@ fn heeds_cancellation(facts: &Facts<'_>, call: &Call) {
         facts.report("a signal reached another message", span.end, job);
     }
 
-    if job.is_give_up() || !facts.is_calm(span) || facts.acted(REPEATS, job, &until(span.start)) {
+    if job.is_give_up() || !facts.is_calm(span) || !facts.stays_member(job) {
         return;
     }
     if facts.acts(CANCELS, job).any(|act| act.span.end + SECOND * 2 < span.start) {
@@ -116,7 +117,13 @@ fn period_is_capped(facts: &Facts<'_>, call: &Call) {
         cap.max(facts.world.interval(definition))
     });
 
-    if Some(tick.at.duration_since(tick.since).unsigned_abs()) > caps.max() {
+    // Run now does not know the cap.
+    let is_manual = facts.acted(
+        &[Command::RunNow],
+        &Job::new(call.job.owner(), &call.job.id),
+        &until(call.span.end),
+    );
+    if !is_manual && Some(tick.at.duration_since(tick.since).unsigned_abs()) > caps.max() {
         facts.report("a tick's period is too long", call.span.start, &call.job);
     }
 }
@@ -133,6 +140,8 @@ fn waits_to_retry(facts: &Facts<'_>, call: &Call, next: &Call) {
         return;
     }
 
+    // The backoff of a tick that has reached its cap ends at the next scheduled time.
+    let is_capped = facts.ever_has(&call.job.subscriber, Setting::PeriodMax);
     let wait = match call.conduct {
         Conduct::Postpones => facts.world.beats(RETRY_AFTER),
         Conduct::Rejects => {
@@ -142,11 +151,21 @@ fn waits_to_retry(facts: &Facts<'_>, call: &Call, next: &Call) {
         _ if call.is_last_attempt => {
             return facts.report("a last attempt was not the last", between.end, &call.job);
         }
+        _ if is_capped => until_next_tick(facts, call).min(facts.backoff(call, call.attempt) / 2),
         _ => facts.backoff(call, call.attempt) / 2,
     };
     if next.span.start < call.span.end + wait.mul_f64(0.95) {
         facts.report("a retry came early", between.end, &call.job);
     }
+}
+
+fn until_next_tick(facts: &Facts<'_>, call: &Call) -> Duration {
+    let started_at = (facts.world.origin + call.span.start).as_duration().as_secs_f64();
+    let waits = facts.scenario.versions_of(&call.job.subscriber).map(|definition| {
+        let interval = facts.world.interval(definition).as_secs_f64();
+        Duration::from_secs_f64(interval - started_at % interval)
+    });
+    waits.min().unwrap().saturating_sub(call.span.end - call.span.start + SECOND)
 }
 
 fn attempts_are_counted(facts: &Facts<'_>, calls: &[&Call]) {

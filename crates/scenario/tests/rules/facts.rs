@@ -161,6 +161,13 @@ impl<'a> Facts<'a> {
         self.ledger.message(id)?.batch.as_deref()
     }
 
+    /// Whether the message is a member whose success no operator has acknowledged.
+    pub(super) fn stays_member(&self, job: &Job) -> bool {
+        self.batch_of(&job.id).is_some()
+            && !self.acted(&[Command::Acknowledge], job, &EVER)
+            && !self.acted(REPEATS, job, &EVER)
+    }
+
     fn is_within(&self, id: &str, batch: &str) -> bool {
         self.batch_of(id).is_some_and(|own| {
             own == batch || self.ledger.batches[own].parent.as_deref() == Some(batch)
@@ -229,7 +236,14 @@ impl<'a> Facts<'a> {
         calls.map(|(_, call)| call).collect()
     }
 
-    pub(super) fn holds_transaction(&self, call: &Call) -> bool {
-        call.job.is_give_up() || !self.definition(call).has(Setting::NoTransaction)
+    /// Whether the call has a transaction at this moment. That of a hung tick ends at its timeout.
+    pub(super) fn holds_transaction(&self, call: &Call, at: Moment) -> bool {
+        call.job.is_give_up()
+            || !(self.definition(call).has(Setting::NoTransaction) || at > self.timeout_at(call))
+    }
+
+    pub(super) fn timeout_at(&self, call: &Call) -> Moment {
+        let timeout = self.world.time_of(self.definition(call), Setting::Timeout);
+        call.span.start + timeout.unwrap_or(SECOND * 60)
     }
 }

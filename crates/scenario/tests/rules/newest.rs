@@ -3,7 +3,7 @@
 use sendoff_core::store::delivery::DeliveryState;
 
 use super::facts::{CANCELS, DELETES, EVER, Facts, REPEATS, REQUEUES, SECOND, until};
-use crate::entries::Setting;
+use crate::entries::{Command, Setting};
 use crate::ledger::{Call, Job, NEVER, Sent};
 
 pub(super) fn check(facts: &Facts<'_>) {
@@ -38,13 +38,12 @@ pub(super) fn may_be_superseded(facts: &Facts<'_>, job: &Job, sent: &Sent) -> bo
             && !facts.acted(CANCELS, &other, &EVER)
     };
     let supersedes = |newer: &Sent| {
-        newer.id != sent.id
-            && newer.key == sent.key
-            && newer.topic == sent.topic
-            && !newer.precedes(sent)
-            && !facts.ledger.sent.iter().any(|between| separates(between, newer))
-    };
-    sent.key.is_some() && sent.batch.is_none() && facts.ledger.sent.iter().any(supersedes)
+// A resent message is a new one at the end of its key.
+let is_resent = facts.acted(&[Command::Resend], &Job::new(&job.subscriber, &newer.id), &EVER);
+let may_be_next = !newer.precedes(sent) && !facts.ledger.sent.iter().any(|between| separates(between, newer));
+newer.id != sent.id && newer.key == sent.key && newer.topic == sent.topic && (is_resent || may_be_next)
+};
+    sent.key.is_some() && !facts.stays_member(job) && facts.ledger.sent.iter().any(supersedes)
 }
 
 fn follows_no_newer_update(facts: &Facts<'_>, call: &Call, sent: &Sent, earlier: &[&Call]) {

@@ -139,7 +139,7 @@ fn idle_rows<'a>(facts: &Facts<'_>, view: &'a View) -> Vec<&'a Row> {
 
 fn holds_key(facts: &Facts<'_>, row: &Row, at: Moment) -> bool {
     matches!(row.reason.as_deref(), Some("attempts" | "permanent"))
-        && facts.batch_of(&row.job.id).is_none()
+        && !facts.stays_member(&row.job)
         && facts.current(&row.job.subscriber, at).is_some_and(|own| !own.continues_after_give_up())
 }
 
@@ -164,8 +164,19 @@ fn must_wait(facts: &Facts<'_>, definition: &Definition, row: &Row, at: Moment) 
 
 fn runs_or_backs_off(facts: &Facts<'_>, job: &Job, at: Moment) -> bool {
     let waits = |call: &&Call| {
+        let definition = facts.definition(call);
         let wait = match call.conduct {
             Conduct::Postpones => facts.world.beats(RETRY_AFTER),
+            _ if call.may_use_attempt()
+                && definition.is_schedule()
+                && !job.is_give_up()
+                && !facts.may_have_been_quarantined(job, at) =>
+            {
+                let interval = facts.world.interval(facts.current(definition.name, at).unwrap());
+                facts
+                    .backoff(call, failures_max(facts, call))
+                    .min(interval.max(facts.world.interval(definition)))
+            }
             _ if call.may_use_attempt() => facts.backoff(call, failures_max(facts, call)),
             _ => Duration::ZERO,
         };
@@ -222,7 +233,7 @@ fn is_in_window(facts: &Facts<'_>, row: &Row, at: Moment) -> bool {
 
     let recently = last(window, at);
     let sent_at = match facts.ledger.message(&job.id) {
-        Some(sent) if sent.batch.is_some() || sent.key.is_none() => return false,
+        Some(sent) if facts.stays_member(job) || sent.key.is_none() => return false,
         Some(sent) => sent.due.unwrap_or(sent.transaction.end),
         None => facts.rows(job)[0].0,
     };
@@ -275,7 +286,7 @@ fn has_free_handler(facts: &Facts<'_>, definition: &Definition, job: &Job, at: M
         }
 
         // A quarter of the places is kept for idle subscribers. Schedules must not take those.
-        running.retain(|call| facts.holds_transaction(call));
+        running.retain(|call| facts.holds_transaction(call, at.saturating_sub(SECOND * 2)));
         let ticks =
             running.iter().filter(|call| call.tick.is_some() && !call.job.is_give_up()).count();
         if own > 0 || (definition.is_schedule() && ticks > 0) {

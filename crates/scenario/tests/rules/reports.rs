@@ -4,6 +4,7 @@ use sendoff_core::store::WaitsFor;
 use sendoff_core::store::delivery::{
     DeliveryState, EndedDelivery, SubscriberState, SubscriberStatus,
 };
+use sendoff_core::time::Timestamp;
 
 use super::facts::{
     CANCELS, DELETES, EVER, Facts, REPEATS, REQUEUES, SECOND, last, overlap, until,
@@ -126,6 +127,7 @@ fn state_is_true(facts: &Facts<'_>, view: &View, status: &SubscriberStatus) {
         facts.report("a state is false", at, format_args!("{name} is {:?}", status.state()));
     }
 
+    results_are_true(facts, status, &calls, at);
     if status.state() != SubscriberState::Ok {
         return;
     }
@@ -137,10 +139,9 @@ fn state_is_true(facts: &Facts<'_>, view: &View, status: &SubscriberStatus) {
         };
         facts.report(kind, at, name);
     }
-    if calls
-        .iter()
-        .any(|call| call.tick.is_some() && call.span.contains(&at) && is_hung(facts, call, at))
-    {
+    if calls.iter().any(|call| {
+        call.tick.is_some() && call.span.contains(&at) && at > facts.timeout_at(call) + SECOND * 6
+    }) {
         facts.report("a hung schedule is ok", at, name);
     }
     if calls.is_empty()
@@ -153,10 +154,27 @@ fn state_is_true(facts: &Facts<'_>, view: &View, status: &SubscriberStatus) {
     }
 }
 
-fn is_hung(facts: &Facts<'_>, call: &Call, at: Moment) -> bool {
-    let timeout =
-        facts.world.time_of(facts.definition(call), Setting::Timeout).unwrap_or(SECOND * 60);
-    at > call.span.start + timeout + SECOND * 6
+/// A schedule shows its last success and its last failure, however long ago they were.
+fn results_are_true(facts: &Facts<'_>, status: &SubscriberStatus, calls: &[&Call], at: Moment) {
+    let Some(schedule) = &status.schedule else { return };
+    let is_shown = |time: Option<Timestamp>, call: &Call| {
+        time.is_some_and(|time| time + SECOND > facts.world.origin + call.span.end)
+    };
+    let succeeded_at = schedule.results.succeeded_at;
+
+    let mut stored = calls.iter().filter(|call| {
+        call.span.end + SECOND < at && facts.is_calm(&(call.span.start..call.span.end + SECOND))
+    });
+    let hides_run = stored.any(|call| match call.conduct {
+        Conduct::Succeeds | Conduct::Slow => !is_shown(succeeded_at, call),
+        Conduct::Fails | Conduct::Hangs | Conduct::Rejects => {
+            !is_shown(succeeded_at.max(schedule.results.failed_at), call)
+        }
+        _ => false,
+    });
+    if hides_run || (succeeded_at.is_some() && !calls.iter().any(|call| call.is_applied)) {
+        facts.report("a schedule's results are false", at, &status.name);
+    }
 }
 
 fn has_waited_long(facts: &Facts<'_>, row: &Row, at: Moment) -> bool {
