@@ -214,7 +214,7 @@ impl Host {
         let link = Arc::new(Link { world: world.clone(), store: store.deliveries().unwrap() });
         let settings = RelaySettings {
             lease: world.lease(),
-            publish_timeout: world.lease() / 4,
+            publish_timeout: world.lease() * 9 / 10,
             poll: world.beats(1),
             cancel_after: world.beats(2),
             ..RelaySettings::default()

@@ -6,7 +6,7 @@ use sendoff_core::barrier::BarrierState;
 use sendoff_core::message::split_subscriber;
 use sendoff_core::schedule::Tick;
 use sendoff_core::store::delivery::{DeliveryState, HistoryOf};
-use sendoff_core::store::{MessageFilter, QUARANTINED_BY_OPERATOR};
+use sendoff_core::store::{MessageFilter, MessageStatus, QUARANTINED_BY_OPERATOR};
 use tokio::time::sleep;
 
 use crate::entries::{Command, Setting};
@@ -73,7 +73,8 @@ async fn remaining_work(world: &World, rows: &[Row], healed_at: Moment) -> Optio
 
     let mut statuses = outbox.iter().map(|listed| &listed.status);
     if let Some(status) = statuses.find(|status| !status.topic.ends_with(Tick::TOPIC)) {
-        return Some(format!("{} of {} stays {:?}", status.id, status.topic, status.place));
+        let MessageStatus { id, topic, place, last_error, .. } = status;
+        return Some(format!("{id} of {topic} stays {place:?} with {last_error:?}"));
     }
 
     let mut batches = view.batches.iter().map(|batch| &batch.status);

@@ -124,7 +124,7 @@ impl World {
     }
 
     pub(crate) fn lease(&self) -> Duration {
-        Duration::from_secs(if self.is_virtual() { 4 } else { 1 })
+        Duration::from_secs(if self.is_virtual() { 4 } else { 3 })
     }
 
     pub(crate) fn suffers(&self, fault: Fault) -> bool {

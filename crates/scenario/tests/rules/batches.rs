@@ -27,7 +27,8 @@ pub(super) fn check(facts: &Facts<'_>) {
 }
 
 fn counts_add_up(facts: &Facts<'_>, status: &Status, at: Moment) {
-    let is_early = status.reason == Some(Reason::All) && status.pending > 0;
+    // A batch that has ended with failures still takes additions.
+    let is_early = status.reason == Some(Reason::All) && status.pending > 0 && status.failed == 0;
     if is_early
         || status.total != status.resolved + status.pending + status.missing
         || status.failed > status.resolved

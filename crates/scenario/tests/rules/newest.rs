@@ -38,11 +38,16 @@ pub(super) fn may_be_superseded(facts: &Facts<'_>, job: &Job, sent: &Sent) -> bo
             && !facts.acted(CANCELS, &other, &EVER)
     };
     let supersedes = |newer: &Sent| {
-// A resent message is a new one at the end of its key.
-let is_resent = facts.acted(&[Command::Resend], &Job::new(&job.subscriber, &newer.id), &EVER);
-let may_be_next = !newer.precedes(sent) && !facts.ledger.sent.iter().any(|between| separates(between, newer));
-newer.id != sent.id && newer.key == sent.key && newer.topic == sent.topic && (is_resent || may_be_next)
-};
+        // A resent message is a new one at the end of its key.
+        let is_resent =
+            facts.acted(&[Command::Resend], &Job::new(&job.subscriber, &newer.id), &EVER);
+        let may_be_next = !newer.precedes(sent)
+            && !facts.ledger.sent.iter().any(|between| separates(between, newer));
+        newer.id != sent.id
+            && newer.key == sent.key
+            && newer.topic == sent.topic
+            && (is_resent || may_be_next)
+    };
     sent.key.is_some() && !facts.stays_member(job) && facts.ledger.sent.iter().any(supersedes)
 }
 

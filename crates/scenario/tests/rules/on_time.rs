@@ -252,16 +252,20 @@ fn is_in_window(facts: &Facts<'_>, row: &Row, at: Moment) -> bool {
 
 /// Whether a handler has paused the subscriber, or could not start.
 fn is_slowed(facts: &Facts<'_>, subscriber: &str, at: Moment) -> bool {
-    let calls = facts
-        .ledger
-        .calls
-        .iter()
-        .rev()
-        .filter(|call| call.span.start < at && call.job.subscriber == subscriber);
-    calls.into_iter().any(|call| {
+    let is_earlier = |call: &&Call| call.span.start < at && call.job.subscriber == subscriber;
+    let calls = Vec::from_iter(facts.ledger.calls.iter().filter(is_earlier));
+    let was_followed = |call: &Call| {
+        calls.iter().any(|next| {
+            next.process == call.process && next.span.start > call.span.end && next.span.end < at
+        })
+    };
+
+    calls.iter().any(|call| {
         let wait = match call.conduct {
             Conduct::Throttles => facts.world.beats(RETRY_AFTER) + SECOND,
-            Conduct::Unavailable | Conduct::Stuck => SLOWDOWN,
+            Conduct::Unavailable | Conduct::Stuck if was_followed(call) => SLOWDOWN,
+            // The worker tries one delivery after each wait, and that one may be paused or skipped.
+            Conduct::Unavailable | Conduct::Stuck => SLOWDOWN * 12,
             _ => return false,
         };
         at < call.span.end + wait + lateness(facts, call)

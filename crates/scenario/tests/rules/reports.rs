@@ -255,7 +255,7 @@ fn has_only_its_window(facts: &Facts<'_>, view: &View, row: &Row) -> bool {
     let recently = last(SECOND * 8, view.at);
     sent.key.is_some()
         && sent.batch.is_none()
-        && view.at < sent.transaction.start + window
+        && view.at + SECOND < sent.transaction.start + window
         && facts.rows(&row.job)[0].0 + SECOND * 2 < view.at
         && facts.always_takes(&row.job.subscriber, sent.topic)
         && !facts.acted(REQUEUES, &row.job, &recently)
