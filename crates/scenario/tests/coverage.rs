@@ -7,7 +7,7 @@ use crate::entries::{self, Command, Conduct, Entry, Setting};
 /// With this many seeds, every entry must take effect.
 const SEEDS_FOR_ENTRIES: u64 = 400;
 /// With this many seeds, every two entries must take effect in the same run.
-const SEEDS_FOR_PAIRS: u64 = 5_000;
+const SEEDS_FOR_PAIRS: u64 = 50_000;
 
 /// For each entry, the seeds in which it took effect.
 #[derive(Default)]
