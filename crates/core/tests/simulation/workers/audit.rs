@@ -23,6 +23,8 @@ pub(super) fn job(row: &DeliveryRow) -> Job {
 #[derive(Debug, Default, Clone)]
 pub(super) struct Record {
     pub(super) seq: Option<i64>,
+    /// A delivery gets a new seq when it rejoins its line.
+    first_seq: Option<i64>,
     /// It was applied or discarded.
     is_done: bool,
     /// An operator has quarantined it, and has not retried it yet.
@@ -107,8 +109,12 @@ impl Audit {
     }
 
     pub(super) fn saw(&mut self, row: &DeliveryRow) {
-        let first = *self.of(job(row)).seq.get_or_insert(row.seq);
-        self.forbid(first != row.seq, job(row), "fanned out twice");
+        let origin = row.first_seq.unwrap_or(row.seq);
+        let record = self.of(job(row));
+        record.seq = Some(row.seq);
+
+        let first = *record.first_seq.get_or_insert(origin);
+        self.forbid(first != origin, job(row), "fanned out twice");
     }
 
     pub(super) fn started(&mut self, world: &World, job: Job, claim: i64) {
@@ -174,7 +180,7 @@ impl Audit {
                 self.check_own_release(worker, row, release);
                 self.released(world, row, release);
             }
-            Change::Suspect(_) => {}
+            Change::Suspect(_) | Change::Rejoin(_) => {}
             _ => {
                 let is_done = self.of(job(row)).is_done;
                 self.forbid(!is_done, job(row), "deleted before it was applied");
