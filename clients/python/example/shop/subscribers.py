@@ -21,10 +21,11 @@ def invoice(connection: Any, message: Message) -> None:
 
 @worker.subscribe("shipping", "batches.done")
 def ship(connection: Any, message: Message) -> None:
-    batch = message.json()["barrier"]
+    continuation = message.json()
+    batch = continuation["barrier"]
     invoices = [member.result for member in barrier.results(connection, batch)]
     status = barrier.status(connection, batch)
-    if status and status.epoch != message.json()["epoch"]:
+    if status and status.epoch != continuation["epoch"]:
         return  # The batch was reopened, so another continuation follows.
     Shipment.objects.create(batch_id=batch, address=barrier.state(connection, batch), invoices=invoices)
 
