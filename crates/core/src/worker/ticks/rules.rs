@@ -191,3 +191,96 @@ pub(super) fn change(row: ScheduleRow, tick: Option<NewTick>) -> ScheduleChange 
         tick,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::delivery::{DeliveryRow, DeliveryState};
+
+    const TWO_HOURS: Option<Duration> = Some(Duration::from_secs(7_200));
+
+    fn minute(number: i64) -> Timestamp {
+        Timestamp::from_second(number * 60).unwrap()
+    }
+
+    fn hourly() -> Schedule {
+        Schedule::every(Duration::from_secs(3_600)).unwrap()
+    }
+
+    /// An hourly schedule at minute 330, with a waiting tick for the given minutes.
+    fn waiting_tick(since: i64, at: i64) -> ScheduleState {
+        let row = ScheduleRow {
+            name: "report".to_owned(),
+            definition: hourly().to_string(),
+            next_at: hourly().next_after(minute(at)).unwrap(),
+            last_at: Some(minute(at)),
+            since: minute(since),
+            version: 1,
+        };
+
+        let mut pending = DeliveryRow { sent_at: minute(at), ..DeliveryRow::default() };
+        pending.names.id = Tick::new(minute(at), minute(since)).id(&row.name);
+
+        ScheduleState { now: minute(330), row, pending: Some(pending), ..ScheduleState::default() }
+    }
+
+    fn next_tick(state: &ScheduleState, period_max: Option<Duration>) -> Option<NewTick> {
+        Position::new(&hourly(), period_max).plan(state, true).unwrap().change?.tick
+    }
+
+    fn replacement_after(edit: impl FnOnce(&mut DeliveryRow)) -> Option<NewTick> {
+        let mut state = waiting_tick(0, 60);
+        edit(state.pending.as_mut().unwrap());
+        next_tick(&state, None)
+    }
+
+    #[test]
+    fn only_an_untried_tick_passes_on_its_send_time() {
+        let of_untried = replacement_after(|_| {}).unwrap();
+        assert_eq!(of_untried.sent_at, minute(60));
+
+        let of_failed = replacement_after(|tick| tick.state = DeliveryState::Retrying).unwrap();
+        assert_eq!(of_failed.sent_at, minute(330));
+    }
+
+    #[test]
+    fn an_applied_or_older_tick_is_not_replaced() {
+        assert!(replacement_after(|tick| tick.is_applied = true).is_none());
+
+        let older_id = Tick::new(minute(0), minute(-60)).id("report");
+        assert!(replacement_after(|tick| tick.names.id = older_id).is_none());
+    }
+
+    #[test]
+    fn a_throttled_tick_is_replaced_only_after_its_pause() {
+        for (until, is_replaced) in [(330, true), (331, false)] {
+            let replacement = replacement_after(|tick| {
+                tick.state = DeliveryState::Retrying;
+                tick.queue = format!("report throttle:{}", minute(until).as_millisecond());
+                tick.run_at = minute(until);
+            });
+            assert_eq!(replacement.is_some(), is_replaced, "{until}");
+        }
+    }
+
+    #[test]
+    fn a_tick_that_fills_its_cap_is_kept() {
+        assert!(next_tick(&waiting_tick(0, 60), TWO_HOURS).is_some());
+        assert!(next_tick(&waiting_tick(0, 120), TWO_HOURS).is_none());
+
+        // An operator's run can end between two scheduled times.
+        assert!(next_tick(&waiting_tick(30, 150), TWO_HOURS).is_none());
+        assert!(next_tick(&waiting_tick(30, 151), TWO_HOURS).is_some());
+    }
+
+    #[test]
+    fn a_worker_continues_a_period_that_another_has_split() {
+        let schedule = hourly();
+        let mut position = Position::new(&schedule, TWO_HOURS);
+        position.plan(&waiting_tick(0, 300), false).unwrap();
+
+        let after_first_step = ScheduleState { pending: None, ..waiting_tick(0, 120) };
+        let row = position.plan(&after_first_step, true).unwrap().change.unwrap().row;
+        assert_eq!((row.since, row.last_at), (minute(120), Some(minute(240))));
+    }
+}
