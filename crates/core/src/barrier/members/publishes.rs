@@ -26,7 +26,7 @@ pub(crate) fn may_be_member(message: &Message) -> bool {
     message.headers().get(BATCH_HEADER).is_some()
 }
 
-/// What a relay does with a message. A run with any verdict but `Publish` must be published singly.
+/// What a relay does with a message. If an ordered run does not get `Publish`, its messages go one at a time.
 #[derive(Clone)]
 pub(crate) enum Verdict {
     Publish,
@@ -71,7 +71,7 @@ impl Candidate {
     }
 }
 
-/// One publish that waits for its verdict.
+/// One publish that waits for the result of its check.
 struct Request {
     candidates: Vec<Candidate>,
     reply: oneshot::Sender<Verdict>,
