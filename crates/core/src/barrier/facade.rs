@@ -36,6 +36,7 @@ use crate::error::Result;
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone, Default)]
+#[doc(alias = "native.barrier")]
 pub struct Barriers {
     tenant: String,
 }

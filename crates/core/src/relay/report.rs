@@ -20,6 +20,7 @@ use crate::store::{ProgressCheck, QuarantineReason, Stall};
 #[non_exhaustive]
 pub enum Report {
     /// A message was quarantined, and the change is committed.
+    #[doc(alias = "QuarantineError")]
     Quarantined {
         /// The row's sequence number.
         seq: i64,
@@ -36,6 +37,7 @@ pub enum Report {
         cause: Box<dyn std::error::Error + Send + Sync>,
     },
     /// A publish failed and will be tried again.
+    #[doc(alias = "PublishError")]
     PublishFailed {
         /// The row's sequence number.
         seq: i64,

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 /// An unpublished row.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(alias = "OutboxRecord")]
 pub struct EnvelopeRecord {
     /// The row's primary key, not the id in the envelope.
     pub id: String,
@@ -25,6 +26,7 @@ pub struct EnvelopeRecord {
 ///
 /// To write in the caller's transaction, create a store for that transaction. The trait is also
 /// implemented for `&mut S`.
+#[doc(alias = "OutboxStore")]
 pub trait EnvelopeStore: Send {
     /// The database's own error.
     type Error: std::error::Error + Send + Sync + 'static;
@@ -39,18 +41,21 @@ pub trait EnvelopeStore: Send {
 
     /// Returns up to `limit` unpublished rows, oldest first; none if `limit` is 0. A store should
     /// lock them, so that two relays do not publish the same row.
+    #[doc(alias = "fetchUnpublished")]
     fn fetch_unpublished(
         &mut self,
         limit: usize,
     ) -> impl Future<Output = Result<Vec<EnvelopeRecord>, Self::Error>> + Send;
 
     /// Marks rows as published, so that they are never fetched again. An empty list is a no-op.
+    #[doc(alias = "markPublished")]
     fn mark_published(
         &mut self,
         ids: &[String],
     ) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
     /// Increments the row's attempts and records the error. The row stays pending.
+    #[doc(alias = "markFailed")]
     fn mark_failed(
         &mut self,
         id: &str,

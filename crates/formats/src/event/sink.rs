@@ -59,6 +59,7 @@ impl<E: std::error::Error + 'static> std::error::Error for SinkError<E> {
 /// attributes are the headers, and its data is the body. Its subject is the key, so that events
 /// about one entity stay in order.
 #[derive(Debug, Clone, Default)]
+#[doc(alias = "Sink")]
 pub struct OutboxSink {
     limits: Limits,
 }

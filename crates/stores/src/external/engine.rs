@@ -39,6 +39,7 @@ pub struct Engine {
     ///
     /// Without parameters it returns one row. To return a batch, take `rows_max` and optionally
     /// `bytes_max`.
+    #[doc(alias = "ClaimRow")]
     pub claim_row: String,
     /// Marks a row as published. Takes `seq`, and must change exactly one row.
     pub mark_published: String,

@@ -38,6 +38,7 @@ impl Envelope {
     /// # Errors
     /// [`EnvelopeError::Malformed`] if the body is not JSON, has trailing data or exceeds
     /// [`Limits::default`]. [`EnvelopeError::NotAnObject`] if it is another JSON value.
+    #[doc(alias = "EnvelopeCodec")]
     pub fn decode(body: &[u8]) -> Result<Self, EnvelopeError> {
         Self::decode_within(body, &Limits::default())
     }
@@ -75,6 +76,7 @@ impl Envelope {
 
     /// Encodes the envelope as compact JSON: the contract's keys in order, then any others.
     #[must_use]
+    #[doc(alias = "EnvelopeCodec")]
     pub fn encode(&self) -> Vec<u8> {
         let mut body = Vec::with_capacity(512);
         crate::json::write_object(&mut body, &self.fields);

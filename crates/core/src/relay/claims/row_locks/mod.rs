@@ -322,6 +322,7 @@ impl RowLockBuilder {
     }
 
     /// Sets a gate that can suspend the relay. It is held shared during each claim.
+    #[doc(alias = "Gated")]
     pub fn gate(mut self, gate: impl Gate) -> Self {
         self.0.gate = Some(Arc::new(gate));
         self

@@ -9,6 +9,7 @@ use crate::relay::settings::check_stop;
 
 /// Settings of a [`super::RowLockRelay`]. Start from the default and change what you need.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(alias = "RelayOption")]
 pub struct RowLockSettings {
     /// Rows per claim, and so the most duplicates that a crash can cause. Default 1. After a
     /// failure the relay may claim fewer for a while.
