@@ -23,6 +23,7 @@ impl MemberStore for MemoryDeliveries {
                 seq: *seq,
                 member: row.member()?,
                 is_delayed: row.plain.due_at > Some(now),
+                due_in: between(now, row.plain.due_at.unwrap_or(now)),
                 quarantined_for: row.quarantine.map(|quarantine| between(quarantine.at, now)),
                 reason: row.quarantine.map_or("", |quarantine| quarantine.reason).to_owned(),
                 error: row.last_error.clone(),

@@ -20,6 +20,9 @@ use crate::store::{
 const SUBSCRIBER_GRACE: Duration = Duration::from_secs(300);
 const SWEEP_EVERY: Duration = Duration::from_secs(10);
 
+/// A message that is due within this time may reach a relay before an operator's command removes it.
+const REMOVED_WITHIN: Duration = Duration::from_secs(60);
+
 async fn fail(
     store: &dyn DeliveryStore,
     members: Vec<UndeliveredMember>,
@@ -47,12 +50,17 @@ pub(crate) async fn act(
             .iter()
             .position(|one| (one.seq, &one.id, &one.source) == (*seq, &member.id, &member.source))
     };
-    let seqs = Vec::from_iter(messages.iter().map(|one| one.seq));
-    let (certain, mut others): (Vec<_>, _) =
-        store.members(&seqs).await?.into_iter().filter(|one| place(one).is_some()).partition(
-            |one| one.quarantined_for.map_or(one.is_delayed, |_| action == MessageAction::Discard),
-        );
+    let will_be_removed = |member: &UndeliveredMember| match member.quarantined_for {
+        Some(_) => action == MessageAction::Discard,
+        None => member.due_in > REMOVED_WITHIN,
+    };
+
+    let seqs = Vec::from_iter(messages.iter().map(|message| message.seq));
+    let mut others = store.members(&seqs).await?;
+    others.retain(|member| place(member).is_some());
+    let certain = others.extract_if(.., |member| will_be_removed(member)).collect();
     fail(store, certain, failure).await?;
+
     let result = outbox.try_act(action, messages).await?;
     others.retain(|one| {
         place(one).and_then(|at| result.outcomes.get(at)) == Some(&ActionOutcome::Done)

@@ -79,6 +79,8 @@ pub struct UndeliveredMember {
     pub member: BatchMember,
     /// It is not due yet.
     pub is_delayed: bool,
+    /// How long it is until it is due.
+    pub due_in: Duration,
     /// How long it has been quarantined.
     pub quarantined_for: Option<Duration>,
     /// Why it is quarantined.

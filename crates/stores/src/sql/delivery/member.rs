@@ -158,7 +158,8 @@ fn to_undelivered(mut row: Fields) -> Option<UndeliveredMember> {
     let mut one = UndeliveredMember::default();
     one.seq = number(&mut row);
     one.member = BatchMember::of(&text(&mut row), &text(&mut row), &row.maybe_bytes()?)?;
-    one.is_delayed = integer(&mut row) > Some(0);
+    one.due_in = Duration::from_micros(number(&mut row));
+    one.is_delayed = !one.due_in.is_zero();
     one.quarantined_for =
         integer(&mut row).map(|micros| Duration::from_micros(micros.try_into().unwrap_or(0)));
     (one.reason, one.error) = (text(&mut row), row.lossy_text());
