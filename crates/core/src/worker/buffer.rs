@@ -8,7 +8,8 @@ use tokio::time::Instant;
 
 use super::suspects;
 use crate::message::Message;
-use crate::store::delivery::{DeliveryRow, Membership, Want};
+use crate::store::PauseScope;
+use crate::store::delivery::{DeliveryRow, Membership, Want, queue};
 
 /// A claimed delivery that has not started within this time is released, so that another worker can take it.
 pub(super) const STARTS_WITHIN: Duration = Duration::from_millis(250);
@@ -135,6 +136,18 @@ impl Buffer {
         for job in batch.into_iter().rev() {
             self.jobs[subscriber].push_front(Job { expires_at: None, ..job });
         }
+    }
+
+    /// Lets the jobs expire that an operator has paused since their claim. Returns whether there are any.
+    pub(super) fn mark_paused(&mut self, pauses: &[PauseScope], now: Instant) -> bool {
+        let mut has_paused = false;
+        for Job { row, message, expires_at } in self.jobs.iter_mut().flatten() {
+            if queue::pause_for(pauses, &row.subscriber, message.topic(), message.key()).is_some() {
+                *expires_at = Some(now);
+                has_paused = true;
+            }
+        }
+        has_paused
     }
 
     /// Takes the jobs of one call. A client has one abort signal for the whole call, so they are all

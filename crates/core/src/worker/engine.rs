@@ -55,7 +55,7 @@ struct Engine {
     results: Results,
     /// The relay's new messages, until the next exchange takes or declines them.
     offer: Option<Offer>,
-    /// The pauses, as of the latest claim.
+    /// The pauses, as of the latest claim or poll.
     pauses: Vec<PauseScope>,
     /// The registered subscribers, as of the latest claim that needed them.
     registry: Subscribers,
@@ -299,6 +299,13 @@ impl Engine {
         }
     }
 
+    /// The jobs of a failed shared transaction never expire, so they would otherwise run throughout a pause.
+    fn release_paused(&mut self, now: Instant) {
+        if self.buffer.mark_paused(&self.pauses, now) {
+            self.release_unstarted(|_| false, now);
+        }
+    }
+
     /// Records the result of a line's first delivery. Returns the next delivery, if it is claimed and may follow.
     fn finish(
         &mut self,
@@ -363,7 +370,8 @@ impl Engine {
         ) {
             self.release_unstarted(|subscriber| subscriber == run.subscriber, now);
         } else if run.jobs.len() > 1 && result.blames_a_message() {
-            return self.buffer.split(run.subscriber, run.jobs);
+            self.buffer.split(run.subscriber, run.jobs);
+            return self.release_paused(now);
         }
         self.heartbeat.count(&run, result, now);
         for job in run.jobs {
@@ -403,6 +411,9 @@ impl Engine {
                     self.results.forget_failed_claims();
                 }
                 self.poller.ended(&polled, is_news && self.results.may_begin(now), due_in, now);
+
+                self.pauses = polled.queues.pauses;
+                self.release_paused(now);
             }
             Event::Beat(result) => {
                 for row in self.heartbeat.ended(result, now)? {
