@@ -7,16 +7,17 @@ use std::time::Duration;
 
 use sendoff_core::backend::Store;
 use sendoff_core::barrier::{
-    Ack, AckBatch, BarrierAdmin, Barriers, Change, MemberName, OnDeadline, Outcome, PlanBuilder,
-    Reason, Which,
+    Ack, AckBatch, BATCH_HEADER, BarrierAdmin, Barriers, Change, MemberName, OnDeadline, Outcome,
+    PlanBuilder, Reason, Which,
 };
 use sendoff_core::consumer::HandlerError;
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::memory::MemoryStore;
 use sendoff_core::store::delivery::HistoryOf;
+use sendoff_core::store::{ActionOutcome, MessageAction, MessageRef};
 use sendoff_core::time::Clock;
 use sendoff_core::worker::{self, Delivery, Subscriber, remove_subscriber};
-use sendoff_core::{Message, PublishError, Worker};
+use sendoff_core::{Message, Outbox, PublishError, Worker};
 use tokio::time::sleep;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -401,4 +402,51 @@ async fn a_batch_outlasts_an_outage_of_weeks() {
         shop.run(">", 10).await;
         assert_eq!(shop.reason().await, Some(reason));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn latest_supersedes_a_forwarded_header_but_no_member() {
+    let shop = Shop::with(plan().unsealed(), &[]).await;
+    let admin = shop.store.admin();
+    let forwarded = Message::builder("shop", "ok").id("ok-2").key("k").header(BATCH_HEADER, "b");
+    admin.send_all(&messages("ok-1")).await.unwrap();
+    admin.send_all(&[forwarded.build().unwrap()]).await.unwrap();
+
+    let mut transaction = shop.memory.begin();
+    let other = Barriers::new().plan("other").unwrap();
+    Barriers::new().fan_out(&mut transaction, other, &messages("ok-3")).await.unwrap();
+    transaction.commit().await.unwrap();
+    admin.send_all(&messages("ok-4")).await.unwrap();
+
+    let rows = Subscriber::without_transaction("rows", ["ok"], async |_, _| Ok(())).unwrap();
+    shop.worker(rows.latest()).run(sleep(SECOND * 5)).await;
+
+    let deliveries = shop.store.deliveries().unwrap();
+    let newest_first = deliveries.history(HistoryOf::All, i64::MAX, 9).await.unwrap();
+    let outcomes = Vec::from_iter(newest_first.iter().rev().map(|ended| &ended.outcome));
+    assert_eq!(outcomes, ["superseded", "handled", "handled", "handled"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_is_nearly_due_fails_only_if_its_cancellation_succeeds() {
+    let shop = Shop::with(plan().unsealed(), &[]).await;
+    let admin = shop.store.admin();
+    let member = Message::builder("shop", "ok").id("ok").due_at(shop.clock.now() + SECOND * 5);
+    let mut transaction = shop.memory.begin();
+    Barriers::new().add(&mut transaction, "b", &[member.build().unwrap()]).await.unwrap();
+    transaction.commit().await.unwrap();
+    let members = [MessageRef::of(&admin.find("ok", None).await.unwrap()[0]).unwrap()];
+
+    // Another transaction locks the message, and then rolls back.
+    let mut locking = shop.memory.begin();
+    assert!(Outbox::new("shop").cancel(&mut locking, "ok").await.unwrap());
+    let result = admin.try_act(MessageAction::Cancel, &members).await.unwrap();
+    assert_eq!(result.outcomes, [ActionOutcome::InFlight]);
+    drop(locking);
+    shop.run(">", 2).await;
+    assert!(shop.errors().await.is_empty());
+
+    admin.try_act(MessageAction::Cancel, &members).await.unwrap();
+    shop.run(">", 2).await;
+    assert_eq!(shop.errors().await, ["cancelled"]);
 }

@@ -103,6 +103,19 @@ async fn the_option_frees_a_key_that_is_blocked_already() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_option_frees_a_key_that_the_last_old_replica_blocks() {
+    let shop = Shop::with("a-bad a-1").await;
+    let old = taking(&shop, 25);
+    let new = taking(&shop, 0).continue_after_give_up();
+
+    join!(shop.run(&old, 2), async {
+        sleep(SECOND).await;
+        shop.run(&new, 45).await;
+    });
+    assert_eq!(shop.calls(), "a-bad/1 a-1/1");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_busy_key_whose_failures_are_superseded_is_failing() {
     let shop = Shop::with("").await;
     let hanging = taking(&shop, 60).latest().timeout(SECOND * 6).backoff_first(SECOND / 100);

@@ -10,11 +10,13 @@ use sendoff_core::backend::Store;
 use sendoff_core::consumer::{Handled, HandlerError, Step, StepError};
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::memory::MemoryStore;
-use sendoff_core::store::Which;
 use sendoff_core::store::delivery::{SubscriberState, SubscriberStatus};
+use sendoff_core::store::{
+    ActionOutcome, MessageAction, MessageRef, PauseAdmin, PauseScope, Which,
+};
 use sendoff_core::time::Clock;
 use sendoff_core::worker::{Completion, Delivery, Handler, Outcome, Subscriber, WorkerBuilder};
-use sendoff_core::{Message, Worker};
+use sendoff_core::{Message, PublishError, Worker};
 use tokio::time::{Instant, sleep};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
@@ -373,4 +375,57 @@ async fn two_of_many_workers_run_a_relay_and_others_replace_them() {
     };
     tokio::join!(futures_util::future::join_all(workers), check);
     assert_eq!(shop.calls(), "before/1 after/1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_on_a_running_delivery_does_not_lengthen_its_throttle() {
+    let shop = Shop::with("a").await;
+    let limited = shop.email(async |_, _, _| {
+        sleep(SECOND * 2).await;
+        Err(HandlerError::unavailable("429", SECOND * 3))
+    });
+
+    tokio::join!(shop.run(&limited, 7), async {
+        sleep(SECOND).await;
+        let admin = shop.store.admin();
+        let running = MessageRef::of(&admin.find("a", None).await.unwrap().pop().unwrap());
+        let result = admin.try_act(MessageAction::Discard, &[running.unwrap()]).await.unwrap();
+        assert_eq!(result.outcomes, [ActionOutcome::InFlight]);
+
+        sleep(SECOND * 2).await;
+        shop.send("b").await;
+    });
+    assert!(shop.calls().contains("b/1"), "{}", shop.calls());
+}
+
+/// Fails each transaction after five seconds, and records how many messages shared it.
+#[derive(Debug, Default)]
+struct FailingBatches(Mutex<Vec<usize>>);
+
+#[async_trait::async_trait]
+impl Handler for FailingBatches {
+    fn batch_max(&self) -> usize {
+        10
+    }
+
+    async fn handle(&self, _: &ConsumerName, deliveries: Vec<Delivery>, _: Duration) -> Outcome {
+        self.0.lock().unwrap().push(deliveries.len());
+        sleep(SECOND * 5).await;
+        Outcome::Failed(PublishError::failed("down"))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_stops_the_messages_of_a_failed_shared_transaction() {
+    for (paused_at, expected) in [(2, vec![3]), (7, vec![3, 1])] {
+        let shop = Shop::with("a b c").await;
+        let handler = Arc::new(FailingBatches::default());
+        let email = Subscriber::with_handler("email", [">"], handler.clone()).unwrap();
+
+        tokio::join!(shop.run(&email, 30), async {
+            sleep(SECOND * paused_at).await;
+            shop.memory.pause(&PauseScope::Target("email".to_owned()), "").await.unwrap();
+        });
+        assert_eq!(*handler.0.lock().unwrap(), expected);
+    }
 }

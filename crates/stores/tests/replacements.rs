@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use sendoff_core::Message;
 use sendoff_core::backend::Store;
+use sendoff_core::barrier::{BATCH_HEADER, BarrierId, Plan};
 use sendoff_core::consumer::HandlerError;
 use sendoff_core::schedule::Schedule;
-use sendoff_core::store::Which;
 use sendoff_core::store::delivery::{
-    DeliveryFilter, DeliveryRow, DeliveryState, Original, SubscriberStatus,
+    DeliveryFilter, DeliveryRow, DeliveryState, Original, SubscriberStatus, Subscribers,
 };
+use sendoff_core::store::{MessageAction, MessageRef, Resend, Retention, Wanted, Which};
 use sendoff_core::worker::{Subscriber, run_now};
 
 use crate::deliveries::{MySql, Postgres, Sqlite};
@@ -130,6 +131,67 @@ async fn a_deploy_requeues_no_overtaken_update<S: Database>() {
     assert_eq!(Vec::from_iter(quarantined.map(|row| &row.names.id)), ["a1", "b1"]);
 }
 
+async fn a_first_subscriber_gets_no_overtaken_update<S: Database>() {
+    let (_database, store) = migrated::<S>().await;
+    let search = Search { store, handled: Arc::default() };
+    let admin = search.store.admin();
+
+    let messages = ["a1", "b1", "c1", "c2", "a2", "b2"].map(|id| {
+        let topic = if ["a2", "b2"].contains(&id) { "deleted" } else { "changed" };
+        Message::builder("shop", topic).id(id).key(&id[..1]).build().unwrap()
+    });
+    admin.send_all(&messages[..4]).await.unwrap();
+
+    // An outcome has only the time of its send, which SQLite counts in milliseconds.
+    tokio::time::sleep(Duration::from_millis(2)).await;
+    admin.send_all(&messages[4..]).await.unwrap();
+
+    // The old version takes one topic. It handles `a2`, and leaves `b2` waiting.
+    let old = Subscriber::without_transaction("search", ["deleted"], |delivery, _| {
+        ready(if delivery.message.id() == "b2" {
+            Err(HandlerError::retry_after(HOUR))
+        } else {
+            Ok(())
+        })
+    });
+    let has_settled = || async {
+        let states = Vec::from_iter(rows(&search.store).await.iter().map(|row| row.state));
+        states == [DeliveryState::Retrying] && admin.quarantined(0, 10).await.unwrap().len() == 4
+    };
+    worker(&search.store, &[old.unwrap()]).run(until(has_settled)).await;
+
+    let new = search.failing(|_| None).latest();
+    let is_done = |rows: &[DeliveryRow]| rows.len() == 3 && are_quarantined(&rows[1..2], 1);
+    run_until(&search.store, new.clone(), is_done).await;
+
+    let left = rows(&search.store).await;
+    let overtaken = left.iter().filter(|row| row.is_overtaken);
+    assert_eq!(Vec::from_iter(overtaken.map(|row| &row.names.id)), ["a1", "b1"]);
+    assert_eq!(search.handled(), "c2");
+
+    admin.requeue(&Which::All).await.unwrap();
+    run_until(&search.store, new, |rows| rows.len() == 2).await;
+    assert_eq!(search.handled(), "c2 a1");
+}
+
+async fn a_message_that_is_retried_in_the_outbox_supersedes_nothing<S: Database>() {
+    let (_database, store) = migrated::<S>().await;
+    let admin = store.admin();
+    let older = Message::builder("shop", "changed").id("a1").key("a").build().unwrap();
+    admin.send_all(&[older]).await.unwrap();
+    let older = MessageRef::of(&admin.find("a1", None).await.unwrap()[0]).unwrap();
+    let original = Original::new(older.seq, None);
+    admin.try_act(MessageAction::Quarantine, &[older]).await.unwrap();
+
+    let search = Search::with(store, "a2 a3").await;
+    assert_eq!(admin.requeue(&Which::All).await.unwrap().messages, 1);
+    let deliveries = search.store.deliveries().unwrap();
+    deliveries.fan_out(&deliveries.subscribers().await.unwrap(), &[original]).await.unwrap();
+
+    search.leave(0, search.failing(|_| None).latest()).await;
+    assert_eq!(search.handled(), "a3 a1");
+}
+
 async fn an_update_inherits_backoff_and_age<S: Database>() {
     let (database, store) = migrated::<S>().await;
     let search = Search::with(store, "a1 a2 a3").await;
@@ -198,6 +260,44 @@ async fn an_invalid_row_stops_only_itself<S: Database>() {
     }
 }
 
+async fn a_member_that_runs_again_still_waits_for_other_subscribers<S: Database>() {
+    let (_database, store) = migrated::<S>().await;
+    let retention = store.retention().unwrap();
+    retention.set_retention(Retention::KeepFor(HOUR)).await.unwrap();
+    let deliveries = store.deliveries().unwrap();
+    let stopped = Subscribers::one("email", vec!["changed".parse().unwrap()]);
+    deliveries.register(&stopped, HOUR).await.unwrap();
+
+    let barriers = store.barriers().unwrap();
+    let id = BarrierId::new("import").unwrap();
+    let plan = Plan::builder(id.clone()).members(["a1"]).build().unwrap();
+    barriers.create_barrier(&plan).await.unwrap().unwrap();
+    let member = Message::builder("shop", "changed").id("a1").header(BATCH_HEADER, "import");
+    store.admin().send_all(&[member.build().unwrap()]).await.unwrap();
+
+    // Only the stopped subscriber's delivery is left, so the outbox has no report either.
+    let search = Search { store: store.clone(), handled: Arc::default() };
+    let has_settled = || async {
+        rows(&store).await.len() == 1 && store.admin().stats().await.unwrap().pending == 1
+    };
+    worker(&store, &[search.failing(|_| None)]).run(until(has_settled)).await;
+
+    let mut resend = Resend::new(Wanted { id: Some("a1".to_owned()), ..Wanted::default() });
+    resend.step_for(&*retention, &*deliveries, "search").await.unwrap();
+    worker(&store, &[search.failing(|_| None)]).run(until(has_settled)).await;
+
+    assert_eq!(search.handled(), "a1 a1");
+    assert_eq!(barriers.barrier_status(&id).await.unwrap().unwrap().resolved, 0);
+}
+
+/// MySQL retains no messages.
+#[tokio::test]
+async fn a_member_runs_again_on_sqlite_and_postgres() {
+    Box::pin(a_member_that_runs_again_still_waits_for_other_subscribers::<Sqlite>()).await;
+    Box::pin(a_member_that_runs_again_still_waits_for_other_subscribers::<Postgres<Direct>>())
+        .await;
+}
+
 macro_rules! on_each_database {
     ($($case:ident),*) => {$(
         mod $case {
@@ -224,6 +324,8 @@ macro_rules! on_each_database {
 on_each_database!(
     requeued_deliveries_keep_their_send_order,
     a_deploy_requeues_no_overtaken_update,
+    a_first_subscriber_gets_no_overtaken_update,
+    a_message_that_is_retried_in_the_outbox_supersedes_nothing,
     an_update_inherits_backoff_and_age,
     a_schedule_keeps_its_crashes_and_results,
     an_invalid_row_stops_only_itself

@@ -280,6 +280,8 @@ impl State {
             is_fresh: is_free(row)
                 && row.failures.is_empty()
                 && row.first_seq.is_none()
+                && !row.is_overtaken
+                && !row.is_rerun
                 && self.applied_at(row).is_none(),
         });
         Followers { rows: rows.collect(), last_seq: behind().last().map_or(0, |row| row.seq) }

@@ -83,10 +83,21 @@ impl DeliveryTables {
         now: Timestamp,
     ) {
         self.seq_last += 1;
-        let (seq, line) = (self.seq_last, new.line);
+        let seq = self.seq_last;
+        let line = new.line;
+
+        let is_belated = message.quarantine.is_some();
+        let last = self.line(line, 0).next_back();
+        let follows_newer =
+            last.is_some_and(|last| last.is_overtaken || last.message_seq > message.seq);
+
         let row = DeliveryRow {
             seq,
             line,
+            is_belated,
+            is_overtaken: is_belated && follows_newer,
+            message_seq: message.seq,
+            is_rerun: message.retry_at.is_some(),
             subscriber: new.subscriber.to_owned(),
             queue: new.subscriber.to_owned(),
             sent_at: message.due_since(),

@@ -9,6 +9,7 @@ use super::row::{PlainRow, RowIndex, Stored};
 use super::tables::{DeliveryTables, InboxTables, RetentionTables};
 use crate::error::{Error, ErrorKind, Result};
 use crate::lane::Lane;
+use crate::message::RESERVED_PREFIX;
 use crate::store::{ActionRequest, LaneState, Pause};
 use crate::time::Timestamp;
 
@@ -145,7 +146,10 @@ impl State {
 
     pub(super) fn lane_of(&self, plain: &PlainRow) -> Lane {
         let lanes = u16::try_from(self.lanes.len()).unwrap_or(u16::MAX);
-        Lane::of(plain.key.as_deref().unwrap_or(&plain.id), lanes)
+
+        // An internal task has a random id, which would keep a seeded test from replaying exactly.
+        let name = if plain.topic.starts_with(RESERVED_PREFIX) { &plain.topic } else { &plain.id };
+        Lane::of(plain.key.as_deref().unwrap_or(name), lanes)
     }
 
     /// Adds a committed row and its deduplication entry.

@@ -106,6 +106,13 @@ impl SubscriberAdmin for MemoryDeliveries {
                     source.clone(),
                     id.clone(),
                 ));
+
+                // A member succeeds with the last of the deliveries that share this time.
+                let mut others = state.deliveries.rows.values();
+                let sibling =
+                    others.find(|other| other.message_seq == row.seq && other.member.is_some());
+                let sent_at = sibling.map_or(now, |sibling| sibling.sent_at);
+
                 state.deliveries.append(
                     &row,
                     NewDelivery { subscriber, line, prefix_bytes: 0 },
@@ -114,7 +121,10 @@ impl SubscriberAdmin for MemoryDeliveries {
                 );
                 // An old message that runs again must not supersede a newer one.
                 let seq = state.deliveries.seq_last;
-                state.deliveries.rows.entry(seq).and_modify(|row| row.first_seq = Some(seq));
+                state.deliveries.rows.entry(seq).and_modify(|row| {
+                    row.is_rerun = true;
+                    row.sent_at = sent_at;
+                });
                 made += 1;
             }
         }

@@ -154,3 +154,74 @@ async fn read_followers(store: &dyn DeliveryStore, heads: &[(i64, i64)]) -> Resu
     }
     Ok(lines)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::Store;
+    use crate::memory::MemoryStore;
+    use crate::store::delivery::{Follower, MessageNames};
+
+    fn message() -> Message {
+        Message::builder("shop", "changed").build().unwrap()
+    }
+
+    fn row(line: i64, seq: i64) -> DeliveryRow {
+        let names = MessageNames::from(&message());
+        DeliveryRow { seq, line: Some(line), behind: 1, names, ..DeliveryRow::default() }
+    }
+
+    /// One follower with the seq 2, in a line that ends at 5.
+    fn followers(topic: &str, is_fresh: bool) -> Vec<Followers> {
+        let follower =
+            Follower { seq: 2, topic: topic.to_owned(), is_fresh, ..Follower::default() };
+        vec![Followers { rows: vec![follower], last_seq: 5 }]
+    }
+
+    fn begins_read(coalescer: &mut Coalescer) -> bool {
+        let memory = Arc::new(MemoryStore::new());
+        let store = Store::new(memory.clone()).with_deliveries(memory.deliveries());
+        coalescer.begin_read(&Setup::new(&store).unwrap()).is_some()
+    }
+
+    fn reading() -> Coalescer {
+        let mut coalescer = Coalescer::default();
+        coalescer.add(0, row(10, 1), message());
+        assert!(begins_read(&mut coalescer));
+        coalescer
+    }
+
+    #[test]
+    fn only_a_fresh_message_of_the_same_topic_supersedes() {
+        assert!(reading().end_read(followers("changed", true)).is_empty());
+        assert_eq!(reading().end_read(followers("changed", false)).len(), 1);
+        assert_eq!(reading().end_read(followers("deleted", true)).len(), 1);
+    }
+
+    #[test]
+    fn later_arrivals_add_no_round() {
+        let mut coalescer = reading();
+        coalescer.end_read(followers("changed", true));
+        coalescer.begin_exchange().unwrap();
+
+        assert!(coalescer.has_chosen(&row(10, 2)));
+        assert!(coalescer.may_be_outdated(&row(10, 4)));
+        assert!(!coalescer.may_be_outdated(&row(10, 5)));
+    }
+
+    #[test]
+    fn one_round_runs_at_a_time() {
+        let mut coalescer = reading();
+        coalescer.add(0, row(20, 6), message());
+        assert!(!begins_read(&mut coalescer));
+
+        coalescer.end_read(followers("changed", true));
+        assert!(!begins_read(&mut coalescer));
+
+        coalescer.begin_exchange().unwrap();
+        assert!(!begins_read(&mut coalescer));
+
+        coalescer.end_exchange();
+        assert!(begins_read(&mut coalescer));
+    }
+}

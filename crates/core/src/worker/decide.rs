@@ -70,6 +70,11 @@ pub(super) fn before_handler(
         )
     } else if let Some(line) = line_to_rejoin(setup, row) {
         Transition::Rejoin(line).into()
+    } else if is_outdated(subscriber, row) {
+        quarantine(
+            QuarantineReason::NoRoute,
+            "it had no subscriber until a newer update of its key had overtaken it",
+        )
     } else if subscriber.takes(topic) {
         return Ok(message);
     } else if registry.handles(&row.subscriber, topic) {
@@ -78,6 +83,11 @@ pub(super) fn before_handler(
     } else {
         quarantine(QuarantineReason::NoRoute, "its subscriber no longer takes this topic")
     }))
+}
+
+/// An overtaken update runs only if an operator has requeued it, which moves it to the end of its line.
+fn is_outdated(subscriber: &Subscriber, row: &DeliveryRow) -> bool {
+    row.is_overtaken && row.first_seq.is_none() && subscriber.coalesces(row)
 }
 
 /// Version 0.1.5 requeues a delivery outside its line, where it could run beside another of its key.
@@ -166,8 +176,7 @@ fn duplicate(setup: &Setup, row: &DeliveryRow) -> Transition {
     setup.progress.duplicate_delivery();
     // A stop or a crash of the database can interrupt an attempt without a trace, so a record that the
     // claim found in the inbox counts as another message's only on proof.
-    let may_have_run =
-        row.is_applied || row.member.is_some() || row.suspicion > 0 || !row.failures.is_empty();
+    let may_have_run = row.is_applied || row.suspicion > 0 || !row.failures.is_empty();
     let (transition, cause) = match may_have_run && !row.is_repeat {
         true => (complete(setup, row), "an interrupted attempt may have committed"),
         false => (Transition::Duplicate, "its id may have been used again"),
@@ -265,3 +274,6 @@ fn reported_hold(order: Order) -> Hold {
 fn shown(row: &DeliveryRow) -> Option<Message> {
     row.message().ok().map(|message| prefixed::message(&row.subscriber, &message))
 }
+
+#[cfg(test)]
+mod tests;

@@ -13,6 +13,7 @@ mod coalesce;
 mod context;
 mod decide;
 mod demand;
+mod deploys;
 mod engine;
 mod handler;
 mod heartbeat;

@@ -10,7 +10,7 @@ use crate::store::{MessageFilter, Which};
 const PAGE: u32 = 500;
 
 pub(super) async fn unwanted(setup: &Setup, all: &Subscribers) -> Result<()> {
-    revive::after_new_options(setup, all).await?;
+    revive::search(setup, &|row| revive::with_new_options(setup, all, row)).await?;
 
     // The filter names no reason, because releases up to 0.1.5 stored these messages as `permanent`.
     let mut filter = MessageFilter::default();

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::decide::Decision;
-use super::members;
 use super::setup::Setup;
+use super::{members, revive};
 use crate::backoff::Backoff;
 use crate::error::Result;
 use crate::relay::Report;
@@ -283,7 +283,13 @@ impl Results {
 }
 
 async fn exchange(setup: &Setup, request: &Exchange) -> Result<(Claims, Option<Subscribers>)> {
-    let claims = setup.deliveries.exchange(request).await?;
+    let mut claims = setup.deliveries.exchange(request).await?;
+    for row in &mut claims.rows {
+        if row.is_belated && setup.is_latest(&row.subscriber) {
+            row.is_overtaken |= revive::has_newer_outcome(&*setup.deliveries, row).await?;
+        }
+    }
+
     let is_taken = |row: &DeliveryRow| {
         setup
             .index_of(&row.subscriber)

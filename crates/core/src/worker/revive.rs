@@ -16,20 +16,20 @@ const PAGE: u32 = 500;
 const OUTCOMES_SEARCHED: u32 = 200;
 
 /// A subscriber may take a dropped topic again, or may now let its keys go on.
-pub(super) async fn after_new_options(setup: &Setup, registry: &Subscribers) -> Result<()> {
-    let decide = |row: &DeliveryRow| {
-        if row.reason.as_deref() == Some(QuarantineReason::NoRoute.as_str()) {
-            let is_taken = registry.handles(&row.subscriber, &row.names.topic);
-            return if is_taken { transition(setup, row, None) } else { None };
-        }
+pub(super) fn with_new_options(
+    setup: &Setup,
+    registry: &Subscribers,
+    row: &DeliveryRow,
+) -> Option<Transition> {
+    if row.reason.as_deref() == Some(QuarantineReason::NoRoute.as_str()) {
+        let is_taken = registry.handles(&row.subscriber, &row.names.topic);
+        return if is_taken { transition(setup, row, None) } else { None };
+    }
 
-        let holds_key = matches!(row.turn(), Turn::InLine(_));
-        let order =
-            if setup.is_latest(&row.subscriber) { Order::StepsAside } else { Order::FreesKey };
-        (holds_key && setup.continues_after_give_up(&row.subscriber))
-            .then_some(Transition::FreeKey(order))
-    };
-    search(setup, &decide).await
+    let holds_key = matches!(row.turn(), Turn::InLine(_));
+    let order = if setup.is_latest(&row.subscriber) { Order::StepsAside } else { Order::FreesKey };
+    (holds_key && setup.continues_after_give_up(&row.subscriber))
+        .then_some(Transition::FreeKey(order))
 }
 
 /// With `latest`, only an operator may run an update after a newer one.
@@ -86,16 +86,30 @@ async fn own(setup: &Setup, mut rows: Vec<DeliveryRow>) -> Result<Vec<DeliveryRo
 
 /// Workers of 0.1.5, and those without `latest`, do not mark what they overtake. Only their outcomes show it.
 async fn may_be_overtaken(store: &dyn DeliveryStore, row: &DeliveryRow) -> Result<bool> {
-    let (Some(key), Turn::OutOfLine(_)) = (&row.names.key, row.turn()) else { return Ok(false) };
+    if !matches!(row.turn(), Turn::OutOfLine(_)) {
+        return Ok(false);
+    }
 
     // No worker can mark a delivery that has no line, so its outcomes must still be complete.
     if row.line.is_none() && row.age >= Some(store.history_retention(None).await?) {
         return Ok(true);
     }
 
+    has_newer_outcome(store, row).await
+}
+
+/// Whether the subscriber has handled a newer message of the delivery's key.
+pub(super) async fn has_newer_outcome(
+    store: &dyn DeliveryStore,
+    row: &DeliveryRow,
+) -> Result<bool> {
+    let Some(key) = &row.names.key else { return Ok(false) };
+
     let is_newer = |ended: &EndedDelivery| match ended.sent_at.cmp(&row.sent_at) {
         // Messages of one transaction can share their time. An older one ends later only if it was requeued.
-        Ordering::Equal => Some(ended.ended_at) > row.quarantined_at && ended.last_error.is_none(),
+        Ordering::Equal => {
+            row.quarantined_at.is_some_and(|at| ended.ended_at > at) && ended.last_error.is_none()
+        }
         order => order.is_gt(),
     };
     let outcomes = store.history(HistoryOf::Key(key), i64::MAX, OUTCOMES_SEARCHED).await?;

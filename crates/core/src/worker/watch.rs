@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use tokio::time::{Instant, sleep};
 
+use super::deploys::DeployWatch;
 use super::role::Role;
 use super::setup::Setup;
-use super::undecodable::DeployWatch;
 use super::upgrade::Upgrade;
 use super::{register, requeue};
 use crate::barrier::members::backoffs::BackoffSweep;
@@ -110,7 +110,7 @@ impl<'a> Watch<'a> {
             register::warn_of_other_targets(setup, &relays);
             let workers = BTreeSet::from_iter(peers.workers.into_keys());
             self.deploys
-                .check(setup, workers)
+                .check(setup, &registry, workers)
                 .await
                 .unwrap_or_else(|error| setup.store_failed(error));
         }

@@ -217,7 +217,9 @@ impl Transition {
             }
             Self::Throttle { failure, wait } => {
                 let (queue, wait) = QueueKind::throttled(failure.attempt.at, wait);
-                failure.uncounted(row, Release { wait, ..to(Retrying, queue, HoldsKey) }).into()
+                // An operator's reservation of this delivery must not lengthen the whole subscriber's wait.
+                let release = Release { wait, hastens: true, ..to(Retrying, queue, HoldsKey) };
+                failure.uncounted(row, release).into()
             }
             Self::Excuse(failure) => failure.uncounted(row, to(Retrying, Main, HoldsKey)).into(),
             Self::Reconnect(failure) => {
@@ -227,9 +229,9 @@ impl Transition {
 
             Self::Park { queue, wait } => Release { wait, ..to(Parked, queue, HoldsKey) }.into(),
             Self::Gather { wait } => Release { wait, ..to(Waiting, Window, HoldsKey) }.into(),
-            Self::Return { wait } => Release { wait, ..in_place }.into(),
-            Self::Interrupt => Release { suspicion: Some(row.suspicion), ..in_place }.into(),
-            Self::Crash { suspicion } => Release { suspicion, ..in_place }.into(),
+            Self::Return { wait } => Release { wait, ..unclaimed(row) }.into(),
+            Self::Interrupt => Release { suspicion: Some(row.suspicion), ..unclaimed(row) }.into(),
+            Self::Crash { suspicion } => Release { suspicion, ..unclaimed(row) }.into(),
 
             Self::Quarantine(quarantine) => quarantine.release(row).into(),
             Self::Withdraw => withdrawn(row).into(),
@@ -278,6 +280,12 @@ fn moved(row: &DeliveryRow, state: DeliveryState, kind: QueueKind, order: Order)
         line: order.new_line(row),
         ..Release::default()
     }
+}
+
+/// Keeps the state and line. The delivery leaves a throttle's queue, where any new wait would stop its subscriber.
+fn unclaimed(row: &DeliveryRow) -> Release {
+    let was_throttled = matches!(row.queue_kind(), QueueKind::Throttled { .. });
+    Release { queue: was_throttled.then(|| row.subscriber.clone()), ..Release::default() }
 }
 
 fn withdrawn(row: &DeliveryRow) -> Release {
@@ -360,6 +368,7 @@ impl Quarantine {
         let release = Release {
             reason: Some(give_up.reason.clone()),
             give_up: runs_give_up.then_some(give_up),
+            marks_overtaken: row.is_overtaken,
             ..moved(row, DeliveryState::Quarantined, QueueKind::Main, order)
         };
 

@@ -78,11 +78,12 @@ impl DeliveryRow {
     }
 
     pub(crate) fn turn(&self) -> Turn {
-        let (Some(key), None) = (&self.names.key, &self.give_up) else {
+        let Some(key) = &self.names.key else { return Turn::Unordered };
+        if self.give_up.is_some() {
             return Turn::Unordered;
-        };
-        let main_line = || Line::of(&self.subscriber, key);
+        }
 
+        let main_line = || Line::of(&self.subscriber, key);
         match self.line.map(Line) {
             None => Turn::OutOfLine(main_line()),
             // The flag is tested first, because hashing every key would be costly.

@@ -10,7 +10,8 @@ use sendoff_core::store::RetainedMessage;
 use sendoff_core::store::delivery::{Exchange, MessageNames, NewDelivery, Original, Subscribers};
 
 use super::dialect::{Dialect, Param, Sql, Statement};
-use super::{claim, write};
+use super::read::MAY_BE_MEMBER;
+use super::{claim, overtaken, write};
 
 /// About how many deliveries one transaction makes. Other writers wait for that transaction.
 pub(super) const ROWS_MAX: usize = 500;
@@ -189,8 +190,13 @@ fn insert(sql: &Sql, rows: &[NewRow<'_>], exchange: &Exchange) -> String {
         ("wanted", Param::integers(rows.iter().map(|row| row.start as i64))),
     ]);
     let (behind, claimed) = (Start::Behind as i64, Start::Claimed as i64);
+
+    // Quarantined messages come without their names, so a usual fan-out is spared this search.
+    let may_be_belated = rows.iter().any(|row| row.message.original.names.is_none());
+    let overtaken = if may_be_belated { overtaken::of_belated(sql) } else { "0".to_owned() };
+
     let table = format!(
-        "(SELECT v.*, CASE WHEN v.wanted <> {behind} AND (SELECT 1 FROM {} LIMIT 1) IS NULL THEN v.wanted ELSE {behind} END AS place
+        "(SELECT v.*, {overtaken} AS overtaken, CASE WHEN v.wanted <> {behind} AND (SELECT 1 FROM {} LIMIT 1) IS NULL THEN v.wanted ELSE {behind} END AS place
             FROM {planned} ORDER BY v.n {}) v",
         sql.in_order("line", "v.line", "0", ""),
         sql.fence(),
@@ -211,11 +217,17 @@ fn insert(sql: &Sql, rows: &[NewRow<'_>], exchange: &Exchange) -> String {
             sql.int()
         )
     });
+
+    // A message that comes back for a retry may be older than those before it. With a list of failures,
+    // even an empty one, it supersedes none of them.
+    let failures = "CASE WHEN o.retry_at IS NOT NULL THEN '[]' END";
     let copy = copy(
         sql,
         "v.subscriber",
         "v.line",
-        &format!("{start}, NULL"),
+        &format!(
+            "{start}, {failures}, CASE WHEN o.quarantined_at IS NOT NULL THEN v.overtaken END"
+        ),
         &sql.time(SENT_AT),
         &names.join(", "),
     );
@@ -235,7 +247,7 @@ fn size(sql: &Sql) -> String {
 }
 
 /// An `INSERT` up to its `FROM`, which makes a delivery of each message `o`. `start` has the values of
-/// `ready_at`, `claim`, `worker` and `failures`. `names` has the source, topic and key.
+/// `ready_at`, `claim`, `worker`, `failures` and `overtaken`. `names` has the source, topic and key.
 fn copy(
     sql: &Sql,
     subscriber: &str,
@@ -245,7 +257,7 @@ fn copy(
     names: &str,
 ) -> String {
     format!(
-        "INSERT INTO sendoff_outbox_delivery (subscriber, queue, line, run_at, ready_at, claim, worker, failures, message_seq, sent_at,
+        "INSERT INTO sendoff_outbox_delivery (subscriber, queue, line, run_at, ready_at, claim, worker, failures, overtaken, message_seq, sent_at,
                 id, source, topic, `key`, size, headers, body)
          SELECT {subscriber}, {subscriber}, {line}, {}, {start}, o.seq, {sent_at}, o.id, {names}, {}, {}, {}",
         sql.now(), size(sql), headers(sql), body(sql),
@@ -287,8 +299,18 @@ pub(super) fn redeliver(
     let insert = |sql: &Sql| {
         let (name, line) = (sql.text(subscriber), sql.integer(line));
         // With a list of failures, even an empty one, the old message supersedes no newer one.
-        let start = format!("CASE WHEN {line} IS NULL THEN {} END, NULL, NULL, '[]'", sql.now());
-        let copy = copy(sql, &name, &line, &start, sql.now(), "o.source, o.topic, o.key");
+        let start =
+            format!("CASE WHEN {line} IS NULL THEN {} END, NULL, NULL, '[]', NULL", sql.now());
+
+        // A member succeeds with the last of the deliveries that share this time.
+        let is_sibling = format!(
+            "AND f.message_seq = o.seq AND f.give_up IS NULL AND f.headers {MAY_BE_MEMBER}"
+        );
+        let siblings = sql.in_order("id", "o.id", "0", &is_sibling);
+        let sent_at =
+            format!("coalesce((SELECT f.sent_at FROM {siblings} LIMIT 1), {})", sql.now());
+
+        let copy = copy(sql, &name, &line, &start, &sent_at, "o.source, o.topic, o.key");
         format!("{copy} FROM {}", kept(sql))
     };
     [dialect.statement(forget), dialect.statement(insert)]

@@ -16,7 +16,7 @@ pub(super) fn query(sql: &Sql, line: i64, after: i64, rows_max: usize) -> String
 
     format!(
         "SELECT f.seq, f.topic, f.size,
-                CASE WHEN coalesce(f.claim, f.quarantined_at, {}) IS NULL AND f.failures IS NULL AND ({is_short} OR NOT ({may_be_member})) THEN 1 END,
+                CASE WHEN coalesce(f.claim, f.quarantined_at, nullif(f.overtaken, 0), {}) IS NULL AND f.failures IS NULL AND ({is_short} OR NOT ({may_be_member})) THEN 1 END,
                 {}, f.source, f.id, CASE WHEN {is_short} AND {may_be_member} THEN f.headers END
            FROM {} LIMIT {}",
         in_inbox("f"),

@@ -1,4 +1,6 @@
 //! The statements that mark deliveries as overtaken, so that no deploy runs them after a newer update.
+//!
+//! The column `overtaken` is 1 for such a delivery. It is 0 for a belated one, whose worker must still search the outcomes.
 
 use sendoff_core::store::delivery::Update;
 
@@ -28,7 +30,7 @@ pub(super) fn by_results(dialect: Dialect, updates: &[Update]) -> Option<Stateme
 /// either its newest one, or has been marked itself.
 pub(super) fn by_line(sql: &Sql, line: i64, rows: &str) -> String {
     let newest_seq = format!(
-        "CASE WHEN l.overtaken IS NULL THEN coalesce(l.first_seq, l.seq) ELSE {} END",
+        "CASE WHEN l.overtaken = 1 THEN {} ELSE coalesce(l.first_seq, l.seq) END",
         i64::MAX
     );
     let newest_seq = sql.last_in_line(&newest_seq, &sql.integer(line));
@@ -37,4 +39,10 @@ pub(super) fn by_line(sql: &Sql, line: i64, rows: &str) -> String {
         &format!("SELECT d.seq FROM {rows} AND coalesce(d.first_seq, d.seq) < {newest_seq}"),
         "overtaken = 1",
     )
+}
+
+/// The value of `overtaken` for a belated delivery of the message `v.seq`, at the end of the line `v.line`.
+pub(super) fn of_belated(sql: &Sql) -> String {
+    let is_newer = "CASE WHEN l.overtaken = 1 OR l.message_seq > v.seq THEN 1 END";
+    format!("coalesce({}, 0)", sql.last_in_line(is_newer, "v.line"))
 }

@@ -81,7 +81,10 @@ pub(super) fn decode(fields: Fields) -> DeliveryRow {
     row.queue = from.required("queue", text);
     row.line = from.optional("line", number);
     row.first_seq = from.optional("first_seq", number);
-    row.is_overtaken = from.optional("overtaken", number::<i64>).is_some();
+    if let Some(overtaken) = from.optional("overtaken", number::<u8>) {
+        row.is_overtaken = overtaken == 1;
+        row.is_belated = overtaken == 0;
+    }
 
     row.state = from.required("state", state);
     row.run_at = from.required("run_at", time);

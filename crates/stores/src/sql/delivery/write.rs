@@ -36,7 +36,7 @@ fn is_expected(sql: &Sql, updates: &[&Update], state: Option<DeliveryState>) -> 
         condition += &format!(" AND coalesce(d.state, '') = {}", sql.text(state.as_str()));
     }
     if updates[0].unless_overtaken {
-        condition += " AND d.overtaken IS NULL";
+        condition += " AND coalesce(d.overtaken, 0) = 0";
     }
     condition
 }
