@@ -34,6 +34,10 @@ impl Reach {
                 pairs.push((own.intersection(others).count(), first, second));
             }
         }
+
+        // The retired subscriber can be removed only once.
+        let removals = [Command::Remove.label(), Command::RemoveAndExcuse.label()];
+        pairs.retain(|(_, first, second)| [**first, **second] != removals);
         pairs.sort();
 
         let met = pairs.iter().filter(|(count, ..)| *count > 0).count();

@@ -204,7 +204,11 @@ impl Host {
         ledger.processes[self.process].span.end = now;
 
         if matches!(life, Life::Crashed | Life::Killed) {
-            ledger.faults.push((Fault::Kill, now..now));
+            // The relay outlives a crashed application for a moment.
+            let mut calls = ledger.calls.iter();
+            let crash = calls.find(|call| call.process == self.process && call.has_crashed());
+            let died_at = crash.map_or(now, |call| call.span.end);
+            ledger.faults.push((Fault::Kill, died_at..now));
         }
     }
 

@@ -19,6 +19,8 @@ pub(crate) type Span = Range<Moment>;
 /// The end of what has not ended.
 pub(crate) const NEVER: Moment = Duration::from_secs(1 << 40);
 
+pub(crate) const FORWARDED_BATCH: &str = "b0";
+
 /// Far more than three workers need in a second.
 const STORE_CALLS_MAX: u32 = 5_000;
 
@@ -59,6 +61,8 @@ pub(crate) struct Sent {
     pub(crate) topic: &'static str,
     pub(crate) key: Option<String>,
     pub(crate) batch: Option<String>,
+    /// It has the header of [`FORWARDED_BATCH`].
+    pub(crate) is_forwarded: bool,
     pub(crate) transaction: Span,
     pub(crate) due: Option<Moment>,
 }

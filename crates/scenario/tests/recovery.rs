@@ -137,5 +137,18 @@ async fn repair_outbox_and_batches(world: &World) {
         if !status.sealed {
             Operation::new(world, Command::Seal).on_batch(&status.id).await;
         }
+        if status.state == BarrierState::Open && is_reopened_parent(world, &status.id) {
+            Operation::new(world, Command::RetryBatch).on_batch(&status.id).await;
+        }
     }
+}
+
+/// The manual asks for a retry of such a batch, because a reopening does not collect its children.
+fn is_reopened_parent(world: &World, id: &str) -> bool {
+    let ledger = world.ledger();
+    ledger.batches.values().any(|batch| batch.parent.as_deref() == Some(id))
+        && ledger
+            .acts
+            .iter()
+            .any(|act| act.command == Command::Reopen && act.id.as_deref() == Some(id))
 }

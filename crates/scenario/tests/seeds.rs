@@ -129,7 +129,7 @@ fn run_seeds(backend: Backend, count: u64, threads: usize) -> Reach {
 
     let Tally { reach, failures } = tally.into_inner().unwrap();
     for (kind, seeds) in &failures {
-        println!("{:6} × {kind}: seeds {:?}", seeds.len(), Vec::from_iter(seeds.iter().take(6)));
+        println!("{:6} × {kind}: seeds {:?}", seeds.len(), Vec::from_iter(seeds.iter().take(20)));
     }
     if let Some(seed) = failures.values().flatten().min() {
         panic!("replay with SENDOFF_SIMULATION_SEED={seed} SENDOFF_SIMULATION_TRACE=1");

@@ -7,7 +7,7 @@ use sendoff_core::inbox::ConsumerName;
 
 use crate::database::Write;
 use crate::entries::{Plan, Shape};
-use crate::ledger::{Batch, Job, Moment, NEVER, Sent};
+use crate::ledger::{Batch, FORWARDED_BATCH, Job, Moment, NEVER, Sent};
 use crate::scenario::{CONTINUATION_TOPIC, Draft, KEYS, OTHER_TOPIC, TOPICS};
 use crate::world::World;
 
@@ -122,6 +122,7 @@ impl Additions {
                 topic: if shape == Some(Shape::Unsubscribed) { OTHER_TOPIC } else { topic },
                 key: (shape != Some(Shape::Keyless)).then(|| key.to_owned()),
                 batch: batch.map(str::to_owned),
+                is_forwarded: shape == Some(Shape::Forwarded),
                 transaction: self.began..NEVER,
                 due: (shape == Some(Shape::Delayed)).then(|| self.began + world.beats(6)),
             };
@@ -133,8 +134,8 @@ impl Additions {
             if let Some(due) = sent.due {
                 builder = builder.due_at(world.origin + due);
             }
-            if shape == Some(Shape::Forwarded) {
-                builder = builder.header(BATCH_HEADER, "b0");
+            if sent.is_forwarded {
+                builder = builder.header(BATCH_HEADER, FORWARDED_BATCH);
             }
 
             if let Some(shape) = shape {

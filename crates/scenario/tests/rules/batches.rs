@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use sendoff_core::barrier::{MemberOutcome, Outcome, Reason, Status};
 
-use super::facts::{CANCELS, DELETES, EVER, Facts, REPEATS, until};
+use super::facts::{CANCELS, DELETES, EVER, Facts, REPEATS, SECOND, until};
 use crate::entries::{Command, Conduct, Feature, Setting};
 use crate::ledger::{Job, Moment, NEVER, Sent};
 use crate::scenario::{FINISHER, TOPICS};
@@ -65,7 +65,15 @@ fn has_other_failure(facts: &Facts<'_>, sent: &Sent) -> bool {
         .calls
         .iter()
         .any(|call| call.job.id == sent.id && call.conduct == Conduct::FindsDuplicate);
+
+    // A relay that fails after a publish leaves the message to another, which skips it after a cancellation.
+    let is_unconfirmed = facts
+        .ledger
+        .published
+        .iter()
+        .any(|(id, at)| *id == sent.id && !facts.is_calm(&(*at..*at + SECOND)));
     is_deleted
+        || (is_unconfirmed && facts.acted(CANCELS, &Job::new("", &sent.id), &EVER))
         || is_duplicate
         || (sent.topic == TOPICS[1] && facts.scenario.has(Feature::RetiredSubscriber))
 }

@@ -136,7 +136,13 @@ fn waits_to_retry(facts: &Facts<'_>, call: &Call, next: &Call) {
     // A higher attempt proves that the failure was stored.
     let is_stored = facts.is_calm(&between)
         || (call.kept_claim && call.has_failed() && next.attempt > call.attempt);
-    if is_requested || !is_stored || !call.is_alone() || call.is_signalled {
+    // A cap makes the same tick anew, after Run now has replaced it.
+    let is_remade = facts.ledger.acts.iter().any(|act| {
+        act.command == Command::RunNow
+            && act.subscriber.as_ref() == Some(&call.job.subscriber)
+            && overlap(&act.span, &between)
+    });
+    if is_requested || is_remade || !is_stored || !call.is_alone() || call.is_signalled {
         return;
     }
 
@@ -231,7 +237,7 @@ fn crashes_are_bounded(facts: &Facts<'_>) {
         }
 
         streak.push(call);
-        if streak.len() > CRASHES_MAX {
+        if streak.len() > CRASHES_MAX * facts.copies(&call.job) {
             facts.report(
                 "crashes are not bounded",
                 call.span.end,

@@ -9,7 +9,7 @@ use sendoff_core::store::PauseScope;
 
 use super::Violation;
 use crate::entries::{Command, Fault, Setting};
-use crate::ledger::{Act, Call, Job, Ledger, Moment, NEVER, Span};
+use crate::ledger::{Act, Call, FORWARDED_BATCH, Job, Ledger, Moment, NEVER, Span};
 use crate::scenario::{Definition, Scenario};
 use crate::view::Row;
 use crate::world::World;
@@ -102,10 +102,10 @@ impl<'a> Facts<'a> {
         self.scenario.versions_of(call.job.owner()).nth(version).unwrap()
     }
 
-    /// The options of the worker that started last.
+    /// The options of the latest deploy.
     pub(super) fn current(&self, name: &str, at: Moment) -> Option<&'a Definition> {
-        let process = self.ledger.processes.iter().rfind(|process| process.span.start < at)?;
-        self.scenario.versions_of(name).nth(process.version)
+        let started = self.ledger.processes.iter().filter(|process| process.span.start < at);
+        self.scenario.versions_of(name).nth(started.map(|process| process.version).max()?)
     }
 
     pub(super) fn ever_has(&self, name: &str, setting: Setting) -> bool {
@@ -163,9 +163,56 @@ impl<'a> Facts<'a> {
 
     /// Whether the message is a member whose success no operator has acknowledged.
     pub(super) fn stays_member(&self, job: &Job) -> bool {
+        // A batch can succeed before its first member adds to it, if that member is acknowledged.
+        let may_be_refused = job.id.split_once('-').is_some_and(|(batch, _)| {
+            self.acted(&[Command::Acknowledge], &Job::new("", &format!("{batch}.0")), &EVER)
+        });
+
         self.batch_of(&job.id).is_some()
+            && !may_be_refused
             && !self.acted(&[Command::Acknowledge], job, &EVER)
             && !self.acted(REPEATS, job, &EVER)
+    }
+
+    /// Whether the batch in the message's header has additions that it does not list yet.
+    pub(super) fn awaits_list(&self, id: &str, at: Moment) -> bool {
+        let Some(batch) = self.header_of(id) else { return false };
+        let members = self
+            .ledger
+            .sent
+            .iter()
+            .filter(|sent| sent.batch.as_deref() == Some(batch) && sent.transaction.start < at);
+
+        let view = self.ledger.views.iter().rfind(|view| view.at <= at);
+        let shown =
+            view.and_then(|view| view.batches.iter().find(|shown| shown.status.id == batch));
+        members.count() as u64 > shown.map_or(0, |shown| shown.status.total)
+    }
+
+    pub(super) fn header_of(&self, id: &str) -> Option<&'a str> {
+        let sent = self.ledger.message(id)?;
+        sent.batch.as_deref().or(sent.is_forwarded.then_some(FORWARDED_BATCH))
+    }
+
+    /// How many deliveries the job may have had. A resend makes another, even if one is waiting.
+    pub(super) fn copies(&self, job: &Job) -> usize {
+        1 + self.acts(REPEATS, job).count()
+    }
+
+    /// The most crashes that may count against the job. A delivery that was only claimed leaves no call.
+    pub(super) fn crashes_max(&self, job: &Job, by: Moment) -> usize {
+        let since = match self.ledger.message(&job.id) {
+            Some(sent) if !self.ever_has(&job.subscriber, Setting::Latest) => {
+                sent.transaction.start
+            }
+            _ => Duration::ZERO,
+        };
+
+        let deaths = self.ledger.faults.iter().filter(|(fault, span)| {
+            matches!(fault, Fault::Kill | Fault::Freeze | Fault::Outage | Fault::LostReplies)
+                && overlap(span, &(since..by))
+        });
+        deaths.count()
     }
 
     fn is_within(&self, id: &str, batch: &str) -> bool {
@@ -202,7 +249,10 @@ impl<'a> Facts<'a> {
     /// Whether one of the exceptions of G3 lets later messages overtake this one.
     pub(super) fn may_have_left_its_place(&self, job: &Job, by: Moment) -> bool {
         let topic = self.ledger.message(&job.id).map(|sent| sent.topic);
+        let passed_for_member = self.rows(job).iter().any(|(at, _)| self.awaits_list(&job.id, *at))
+            || self.calls(job).iter().any(|call| self.awaits_list(&job.id, call.span.start));
         let frees_key = self.batch_of(&job.id).is_some()
+            || passed_for_member
             || self.scenario.versions_of(&job.subscriber).any(Definition::continues_after_give_up);
 
         (frees_key && self.may_have_been_quarantined(job, by))

@@ -19,6 +19,8 @@ const STARTS_WITHIN: Duration = Duration::from_secs(4);
 const HANDOVER: Duration = Duration::from_secs(120);
 /// The longest wait of a worker whose handlers cannot start.
 const SLOWDOWN: Duration = Duration::from_secs(5);
+/// How long a message that has been through two crashes runs alone.
+const ALONE_FOR: Duration = Duration::from_secs(2);
 
 pub(super) fn check(facts: &Facts<'_>) {
     facts.ledger.calls.iter().for_each(|call| is_not_early(facts, call));
@@ -75,7 +77,10 @@ fn is_not_early(facts: &Facts<'_>, call: &Call) {
             && (other.transaction.start + window < at + margin
                 || facts.acted(REQUEUES, &other_job, &until(at)))
     };
-    let has_window = key.is_some() && sent.batch.is_none() && facts.is_calm(&last(window, at));
+    let has_window = key.is_some()
+        && sent.batch.is_none()
+        && !facts.awaits_list(&job.id, at)
+        && facts.is_calm(&last(window, at));
     if has_window && !facts.ledger.sent.iter().any(opens_window) {
         facts.report("an update ran within its window", at, job);
     }
@@ -158,8 +163,23 @@ fn must_wait(facts: &Facts<'_>, definition: &Definition, row: &Row, at: Moment) 
     row.is_quarantined()
         || !has_handler
         || awaits_operator
+        || is_kept_apart(facts, job, at)
+        || awaits_cancelled_batch(facts, job, at)
         || facts.pauses(job, topic, key.as_deref()).any(|pause| pause.contains(&at))
         || runs_or_backs_off(facts, job, at)
+}
+
+/// A worker runs one message at a time that has crashed often. It may keep claiming and returning another.
+fn is_kept_apart(facts: &Facts<'_>, job: &Job, at: Moment) -> bool {
+    let has_crashed_often = |job: &Job| facts.crashes_max(job, at) >= 3;
+    let mut running = facts.ledger.calls.iter().filter(|call| call.span.contains(&at));
+    has_crashed_often(job) && running.any(|call| has_crashed_often(&call.job))
+}
+
+/// A cancelled batch must list its additions before a worker can tell whether to skip the message.
+fn awaits_cancelled_batch(facts: &Facts<'_>, job: &Job, at: Moment) -> bool {
+    let Some(batch) = facts.header_of(&job.id) else { return false };
+    facts.acted(CANCELS, &Job::new("", batch), &until(at)) && facts.awaits_list(&job.id, at)
 }
 
 fn runs_or_backs_off(facts: &Facts<'_>, job: &Job, at: Moment) -> bool {
@@ -190,8 +210,8 @@ fn runs_or_backs_off(facts: &Facts<'_>, job: &Job, at: Moment) -> bool {
         at < stored_at + wait + lateness(facts, call) && !is_hastened
     };
 
-    // Each quarantine of a message makes another give-up delivery, and those wait independently.
-    let count = if job.is_give_up() { usize::MAX } else { 1 };
+    // Each quarantine of a message makes another give-up delivery, and those wait independently. So do copies.
+    let count = if job.is_give_up() || facts.copies(job) > 1 { usize::MAX } else { 1 };
     facts.calls(job).iter().rev().filter(|call| call.span.start < at).take(count).any(waits)
 }
 
@@ -265,7 +285,13 @@ fn is_slowed(facts: &Facts<'_>, subscriber: &str, at: Moment) -> bool {
             Conduct::Throttles => facts.world.beats(RETRY_AFTER) + SECOND,
             Conduct::Unavailable | Conduct::Stuck if was_followed(call) => SLOWDOWN,
             // The worker tries one delivery after each wait, and that one may be paused or skipped.
-            Conduct::Unavailable | Conduct::Stuck => SLOWDOWN * 12,
+            Conduct::Unavailable | Conduct::Stuck => {
+                let resumed =
+                    facts.ledger.pauses.iter().map(|(_, pause)| pause.end).filter(|end| *end < at);
+                resumed.max().unwrap_or_default().saturating_sub(call.span.end) + SLOWDOWN * 12
+            }
+            // Only a stopping application abandons a call. This one goes on to claim the same deliveries again.
+            Conduct::Abandons if call.kept_claim => SECOND,
             _ => return false,
         };
         at < call.span.end + wait + lateness(facts, call)
@@ -277,8 +303,20 @@ fn has_free_handler(facts: &Facts<'_>, definition: &Definition, job: &Job, at: M
     let mut workers =
         facts.ledger.processes.iter().enumerate().filter(|(_, process)| process.span.contains(&at));
 
+    // The messages of a failed shared transaction stay with their worker, to run one at a time.
+    let last_call = facts.calls(job).iter().rfind(|call| call.span.start < at);
+    let keeper = last_call.filter(|call| !call.is_alone()).map(|call| call.process);
+    let keeper = keeper.filter(|process| facts.ledger.processes[*process].span.contains(&at));
+
     workers.any(|(process, _)| {
         let mut running = facts.running(process, at);
+        let runs_alone = |call: &&Call| {
+            at < call.span.start + ALONE_FOR && facts.crashes_max(&call.job, at) >= 2
+        };
+        if running.iter().any(runs_alone) || keeper.is_some_and(|keeper| keeper != process) {
+            return false;
+        }
+
         let own = running.iter().filter(|call| call.job.subscriber == job.subscriber).count();
         if !job.is_give_up() {
             if own >= definition.get(Setting::Concurrency).unwrap_or(10) as usize {
@@ -327,6 +365,8 @@ fn ticks_are_made(facts: &Facts<'_>, view: &View) {
                 && !row.is_quarantined()
                 && (row.is_claimed
                     || definition.has(Setting::PeriodMax)
+                    // It may be waiting for the claim that quarantines it.
+                    || facts.crashes_max(&row.job, view.at) >= 4
                     || facts.may_have_been_quarantined(&row.job, view.at))
         };
         let mut views =

@@ -6,6 +6,7 @@ use sendoff_core::store::delivery::GiveUp;
 use super::facts::{CANCELS, DELETES, EVER, Facts, REPEATS, REQUEUES, overlap, until};
 use crate::entries::{Command, Conduct, Setting};
 use crate::ledger::{Call, Job, NEVER};
+use crate::scenario::Definition;
 
 pub(super) fn check(facts: &Facts<'_>) {
     for (job, history) in &facts.jobs {
@@ -61,8 +62,8 @@ fn gave_up_once(facts: &Facts<'_>, job: &Job) {
 
     let deploy_requeues = facts.calls(job).iter().any(|call| call.conduct == Conduct::CannotDecode)
         || facts.rows(job).iter().any(|(_, row)| row.reason.as_deref() == Some("no_route"));
-    let returns = facts.acts(REQUEUES, job).chain(facts.acts(REPEATS, job)).count();
-    if applied > 1 + returns + usize::from(deploy_requeues) {
+    let returns = facts.acts(REQUEUES, job).count() + usize::from(deploy_requeues);
+    if applied > facts.copies(job) * (1 + returns) {
         facts.report("a give-up handler ran too often", NEVER, job);
     }
 }
@@ -113,11 +114,15 @@ fn came_back_together(facts: &Facts<'_>, earlier: &Call, later: &Call) -> bool {
     };
     let was_withdrawn = facts.acted(&[Command::Quarantine], &later.job, &EVER);
     let is_member = |call: &Call| call.batch.is_some();
+    let mut versions =
+        facts.scenario.versions_of(&later.job.subscriber).map(Definition::continues_after_give_up);
+    let first_continues = versions.next();
 
     // A quarantined message that holds its key stays ahead of one that has left it.
     overlap(&since, &(earlier.span.start..earlier.span.start))
         && is_member(earlier) == is_member(later)
         && !was_withdrawn
+        && versions.all(|continues| Some(continues) == first_continues)
         && facts.always_takes(&later.job.subscriber, &later.topic)
         && came_back(&earlier.job)
         && came_back(&later.job)

@@ -9,7 +9,7 @@ use sendoff_core::time::Timestamp;
 use super::facts::{
     CANCELS, DELETES, EVER, Facts, REPEATS, REQUEUES, SECOND, last, overlap, until,
 };
-use crate::entries::{Command, Conduct, Fault, Feature, Setting};
+use crate::entries::{Command, Conduct, Feature, Setting};
 use crate::ledger::{Call, Job, Moment, NEVER};
 use crate::scenario::RETIRED;
 use crate::view::{Row, View};
@@ -60,13 +60,15 @@ fn outcome_is_true(facts: &Facts<'_>, ended: &EndedDelivery) {
     let is_replaceable = [Setting::Latest, Setting::Every]
         .iter()
         .any(|setting| facts.ever_has(&job.subscriber, *setting));
+    // A cap can split a period, and so make a superseded tick anew.
+    let may_be_remade = facts.ever_has(&job.subscriber, Setting::PeriodMax);
 
     let is_true = match ended.outcome.as_str() {
         "handled" => is_applied,
         "duplicate" => is_applied && (is_repeated || found_duplicate),
         "discarded" => job.subscriber == RETIRED || facts.acted(DELETES, &job, &EVER),
         "skipped" => (is_repeated || !is_applied) && facts.acted(CANCELS, &job, &EVER),
-        "superseded" => (is_repeated || !is_applied) && is_replaceable,
+        "superseded" => (is_repeated || may_be_remade || !is_applied) && is_replaceable,
         _ => false,
     };
     if !is_true {
@@ -77,17 +79,13 @@ fn outcome_is_true(facts: &Facts<'_>, ended: &EndedDelivery) {
 fn quarantine_is_deserved(facts: &Facts<'_>, row: &Row, at: Moment) {
     let job = &row.job;
     let mut calls = facts.calls(job).iter().filter(|call| call.span.start < at && call.is_alone());
-    let deaths = facts.ledger.faults.iter().filter(|(fault, span)| {
-        matches!(fault, Fault::Kill | Fault::Freeze | Fault::Outage | Fault::LostReplies)
-            && span.start < at + SECOND
-    });
 
     let is_deserved = match row.reason.as_deref() {
         Some("operator") => facts.acted(&[Command::Quarantine], job, &until(at)),
         Some("attempts") => calls.any(|call| call.is_last_attempt && call.may_use_attempt()),
         Some("permanent") => {
             calls.any(|call| call.has_rejected())
-                || deaths.count() >= 4
+                || facts.crashes_max(job, at + SECOND) >= 4
                 || !facts.world.is_virtual()
         }
         Some("no_route") => !facts.always_takes(&job.subscriber, &row.topic),
