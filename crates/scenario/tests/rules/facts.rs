@@ -140,7 +140,15 @@ impl<'a> Facts<'a> {
 
     /// Whether the call's worker had its lease. A worker without one may run beside its successor.
     pub(super) fn had_lease(&self, call: &Call) -> bool {
-        call.kept_claim || self.is_calm(&call.span)
+        // After a shared transaction fails, its messages run again under the same claim.
+        let previous = self
+            .calls(&call.job)
+            .iter()
+            .rfind(|other| other.process == call.process && other.span.start < call.span.start);
+        let shared = previous.filter(|other| !other.is_alone() && !other.kept_claim);
+        let claimed_at = shared.map_or(call.span.start, |other| other.span.start);
+
+        call.kept_claim || self.is_calm(&(claimed_at..call.span.end))
     }
 
     /// The commands of these kinds that may have applied to the job, directly or through its batch.

@@ -217,7 +217,10 @@ fn explanation_is_true(facts: &Facts<'_>, view: &View, row: &Row, waits_for: &Wa
         return;
     }
 
-    let is_running = facts.calls(job).iter().any(|call| call.is_alone() && call.span.contains(&at));
+    let is_running = facts
+        .calls(job)
+        .iter()
+        .any(|call| call.is_alone() && call.span.contains(&at) && facts.had_lease(call));
     let is_paused = facts.pauses(job, topic, key.as_deref()).any(|pause| pause.contains(&at));
     let is_true = match waits_for {
         WaitsFor::Operator => row.is_quarantined(),
