@@ -73,7 +73,9 @@ def test_an_import_on_two_days_reports_what_happened(shop):
 
 @on_postgres
 def test_a_renamed_subscriber_is_named_and_excused(shop):
-    shop.store.query("INSERT INTO sendoff.outbox_subscriber VALUES ('old', 'row', 0), ('old', 'lost', 0)")
+    shop.store.query(
+        "INSERT INTO sendoff.outbox_subscriber (name, topic, seen_at) VALUES ('old', 'row', 0), ('old', 'lost', 0)"
+    )
     shop.own.subscribe("new", "row", lambda _, __: None)
     shop.own.start()
     commit(shop, barrier.fan_out, "b", [*rows(1), *rows(2, topic="lost")])
@@ -89,7 +91,7 @@ def test_a_renamed_subscriber_is_named_and_excused(shop):
 
 @on_postgres
 def test_a_confirmed_publish_can_resolve_a_member(shop, monkeypatch):
-    shop.store.query("INSERT INTO sendoff.outbox_subscriber VALUES ('rows', 'row', 0)")
+    shop.store.query("INSERT INTO sendoff.outbox_subscriber (name, topic, seen_at) VALUES ('rows', 'row', 0)")
     commit(shop, barrier.fan_out, "b", rows(1, topic="hook"), sealed=False)
     shop.store.relay()
     commit(shop, barrier.add, "b", [*rows(2, topic="hook"), *rows(3)])

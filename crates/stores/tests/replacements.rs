@@ -15,7 +15,9 @@ use sendoff_core::schedule::Schedule;
 use sendoff_core::store::delivery::{
     DeliveryFilter, DeliveryRow, DeliveryState, Original, SubscriberStatus, Subscribers,
 };
-use sendoff_core::store::{MessageAction, MessageRef, Resend, Retention, Wanted, Which};
+use sendoff_core::store::{
+    MessageAction, MessageRef, PauseScope, Place, Resend, Retention, Wanted, Which,
+};
 use sendoff_core::worker::{Subscriber, run_now};
 
 use crate::deliveries::{MySql, Postgres, Sqlite};
@@ -140,11 +142,7 @@ async fn a_first_subscriber_gets_no_overtaken_update<S: Database>() {
         let topic = if ["a2", "b2"].contains(&id) { "deleted" } else { "changed" };
         Message::builder("shop", topic).id(id).key(&id[..1]).build().unwrap()
     });
-    admin.send_all(&messages[..4]).await.unwrap();
-
-    // An outcome has only the time of its send, which SQLite counts in milliseconds.
-    tokio::time::sleep(Duration::from_millis(2)).await;
-    admin.send_all(&messages[4..]).await.unwrap();
+    admin.send_all(&messages).await.unwrap();
 
     // The old version takes one topic. It handles `a2`, and leaves `b2` waiting.
     let old = Subscriber::without_transaction("search", ["deleted"], |delivery, _| {
@@ -174,9 +172,43 @@ async fn a_first_subscriber_gets_no_overtaken_update<S: Database>() {
     assert_eq!(search.handled(), "c2 a1");
 }
 
+async fn an_update_that_was_paused_before_its_subscriber_runs_after_no_newer_one<S: Database>() {
+    let (_database, store) = migrated::<S>().await;
+    let search = Search { store, handled: Arc::default() };
+    let admin = search.store.admin();
+    let pauses = search.store.pauses().unwrap();
+    let update =
+        |id: &str| Message::builder("shop", "changed").id(id).key(&id[..1]).build().unwrap();
+
+    // The first message is parked, and holds the others of its key.
+    let scope = PauseScope::Topic("deleted".parse().unwrap());
+    pauses.pause(&scope, "").await.unwrap();
+    let paused = Message::builder("shop", "deleted").key("a").build().unwrap();
+    admin.send_all(&[paused, update("a1")]).await.unwrap();
+
+    let other = Subscriber::without_transaction("email", ["other"], async |_, _| Ok(())).unwrap();
+    let is_held = || async { admin.find("a1", None).await.unwrap()[0].place == Place::Held };
+    worker(&search.store, &[other]).run(until(is_held)).await;
+
+    let latest = [search.failing(|_| None).latest()];
+    admin.send_all(&[update("a2")]).await.unwrap();
+    worker(&search.store, &latest).run(until(|| ready(search.handled() == "a2"))).await;
+
+    pauses.resume(None).await.unwrap();
+    let has_ended =
+        || async { search.handled() != "a2" || are_quarantined(&rows(&search.store).await, 2) };
+    worker(&search.store, &latest).run(until(has_ended)).await;
+    assert_eq!(search.handled(), "a2");
+}
+
 async fn a_message_that_is_retried_in_the_outbox_supersedes_nothing<S: Database>() {
     let (_database, store) = migrated::<S>().await;
     let admin = store.admin();
+    let subscriber = Subscribers::one("search", vec!["changed".parse().unwrap()]);
+    store.deliveries().unwrap().register(&subscriber, HOUR).await.unwrap();
+
+    // SQLite counts in milliseconds, and the message must be younger than its subscriber.
+    tokio::time::sleep(Duration::from_millis(2)).await;
     let older = Message::builder("shop", "changed").id("a1").key("a").build().unwrap();
     admin.send_all(&[older]).await.unwrap();
     let older = MessageRef::of(&admin.find("a1", None).await.unwrap()[0]).unwrap();
@@ -326,6 +358,7 @@ on_each_database!(
     a_deploy_requeues_no_overtaken_update,
     a_first_subscriber_gets_no_overtaken_update,
     a_message_that_is_retried_in_the_outbox_supersedes_nothing,
+    an_update_that_was_paused_before_its_subscriber_runs_after_no_newer_one,
     an_update_inherits_backoff_and_age,
     a_schedule_keeps_its_crashes_and_results,
     an_invalid_row_stops_only_itself

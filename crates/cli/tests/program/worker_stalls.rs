@@ -52,7 +52,7 @@ fn add_deliveries(folder: &Folder) {
         (8, "unlocked", "1", "NULL"),
     ] {
         folder.sql(&format!(
-            "INSERT INTO sendoff_outbox_subscriber VALUES ('{name}', 't', 0);
+            "INSERT INTO sendoff_outbox_subscriber (name, topic, seen_at) VALUES ('{name}', 't', 0);
              INSERT INTO sendoff_outbox_delivery
                  (line, run_at, ready_at, claim, message_seq, sent_at, size, subscriber, queue, id, source, topic, headers, body)
              VALUES ({line}, 1, {ready_at}, {claim}, 1, 1, 2, '{name}', '{name}', '{name}', 's', 't', '{{}}', '')"
@@ -150,7 +150,9 @@ fn a_table_lock_blocks_every_subscriber_on_mysql() {
 #[test]
 fn a_process_that_keeps_sqlites_write_lock_is_named() {
     let folder = Folder::with_store();
-    folder.sql("INSERT INTO sendoff_outbox_subscriber VALUES ('billing', 't', 0)");
+    folder.sql(
+        "INSERT INTO sendoff_outbox_subscriber (name, topic, seen_at) VALUES ('billing', 't', 0)",
+    );
     let database = folder.database();
     database.execute_batch("BEGIN IMMEDIATE").unwrap();
     let status = run(&folder, "status");

@@ -165,6 +165,20 @@ pub async fn a_new_child_of_a_cancelled_batch_runs_no_member<S: Subject>() -> Re
     Ok(())
 }
 
+/// A handler that adds members may also forward its headers.
+pub async fn a_waiting_addition_makes_no_other_message_a_member<S: Subject>() -> Result<()> {
+    let (_subject, client) = start::<S>().await?;
+    client.create("b", &["1"], Policy::all()).await?;
+    client.command(BatchAction::Add, "b", "\"added\"").await?;
+    for id in ["\"added\"", "added"] {
+        client.fan_out(client.send(member("b", "row.one", id).build()?).await?).await?;
+    }
+
+    let rows = client.claim(&[]).await?;
+    assert_eq!(Vec::from_iter(rows.iter().map(|row| row.member.is_some())), [true, false]);
+    Ok(())
+}
+
 /// It keeps its reason. A barrier that is no batch still refuses.
 pub async fn an_ended_batch_can_be_cancelled<S: Subject>() -> Result<()> {
     let (_subject, client) = start::<S>().await?;

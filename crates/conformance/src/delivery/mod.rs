@@ -22,7 +22,7 @@ pub mod model;
 pub use fixture::Subject;
 
 /// The number of cases in the suite.
-pub const CASES: usize = 39;
+pub const CASES: usize = 40;
 
 /// Checks a generated list of cases against the committed count and the source files.
 pub fn check_the_list(listed: &[&str]) {
@@ -69,6 +69,7 @@ macro_rules! delivery_suite {
                 a_retry_leads_to_a_second_continuation
                 a_retry_reaches_a_failed_child
                 a_new_child_of_a_cancelled_batch_runs_no_member
+                a_waiting_addition_makes_no_other_message_a_member
                 an_ended_batch_can_be_cancelled
                 a_deadline_waits_only_for_possible_answers
             }

@@ -64,7 +64,7 @@ impl BatchStore for MemoryDeliveries {
         let membership = |one: &&BatchMember| match listed(one).map(|row| &row.found.resolved) {
             Some(Some((outcome, ..))) if outcome.is_ok() => Membership::Unlisted,
             Some(_) => Membership::Listed,
-            None if has_command(&state, BatchAction::Add, &one.batch) => Membership::Undecided,
+            None if is_being_added(&state, one) => Membership::Undecided,
             None => Membership::Unlisted,
         };
         Ok(members.iter().map(membership).collect())
@@ -276,6 +276,15 @@ fn expires_in(barrier: &StoredBarrier, now: Timestamp) -> Option<Duration> {
 fn command(row: &Stored) -> Option<(BatchAction, &str)> {
     let action = BatchAction::of(&row.plain.topic).filter(|_| row.quarantine.is_none())?;
     Some((action, row.plain.key.as_ref()?.strip_prefix(BatchCommand::KEY_PREFIX)?))
+}
+
+fn is_being_added(state: &State, member: &BatchMember) -> bool {
+    let mut additions =
+        state.rows.values().filter(|row| command(row) == Some((BatchAction::Add, &member.batch)));
+    additions.any(|row| {
+        BatchCommand::parse(BatchAction::Add, row.plain.key.as_deref(), &row.plain.body)
+            .is_ok_and(|addition| addition.members.contains(&member.id))
+    })
 }
 
 fn has_command(state: &State, action: BatchAction, batch: &str) -> bool {

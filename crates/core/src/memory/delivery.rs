@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use super::lines::{is_free, names, size};
 use super::shared::{Shared, micros};
 use super::state::{ADDRESS, State};
-use super::tables::Admission;
+use super::tables::{Admission, Registration};
 use crate::barrier::members::ClaimCheck;
 use crate::error::Result;
 use crate::inbox::ConsumerName;
@@ -106,7 +106,9 @@ impl MemoryDeliveries {
 impl DeliveryStore for MemoryDeliveries {
     async fn subscribers(&self) -> Result<Subscribers> {
         let mut all = Subscribers::default();
-        self.lock()?.0.deliveries.topics.keys().for_each(|(name, topic)| all.add(name, topic));
+        for ((name, topic), registration) in &self.lock()?.0.deliveries.topics {
+            all.add_since(name, topic, registration.added_at);
+        }
         Ok(all)
     }
 
@@ -114,10 +116,16 @@ impl DeliveryStore for MemoryDeliveries {
         let (mut state, now) = self.lock()?;
         let stored = &mut state.deliveries.topics;
         for (name, topics) in &subscribers.topics {
-            stored.retain(|(other, _), at| {
-                other != name || now.duration_since(*at).unsigned_abs() < keep
+            for topic in topics {
+                let new = Registration { added_at: now, seen_at: now };
+                stored.entry((name.clone(), topic.to_string())).or_insert(new).seen_at = now;
+            }
+
+            stored.retain(|(other, topic), registration| {
+                other != name
+                    || topics.iter().any(|pattern| pattern.as_str() == topic)
+                    || now.duration_since(registration.seen_at).unsigned_abs() < keep
             });
-            stored.extend(topics.iter().map(|topic| ((name.clone(), topic.to_string()), now)));
         }
         Ok(())
     }

@@ -86,10 +86,13 @@ impl DeliveryTables {
         let seq = self.seq_last;
         let line = new.line;
 
-        let is_belated = message.quarantine.is_some();
+        let predates_subscriber =
+            message.plain.due_at.is_none() && message.due_since() <= new.subscribed_at;
+        let is_belated = predates_subscriber || message.quarantine.is_some();
         let last = self.line(line, 0).next_back();
-        let follows_newer =
-            last.is_some_and(|last| last.is_overtaken || last.message_seq > message.seq);
+        let follows_newer = last.is_some_and(|last| {
+            last.message_seq > message.seq && last.sent_at >= message.due_since()
+        });
 
         let row = DeliveryRow {
             seq,

@@ -170,6 +170,7 @@ impl DeliveryTables {
             worker: row.worker,
             sent_at: row.sent_at,
             ended_at: now,
+            message_seq: Some(row.message_seq),
         };
         self.outcomes.insert(ended.seq, ended);
         self.expire(now);

@@ -80,11 +80,17 @@ pub(super) struct RetainedRow {
     pub(super) target: Option<String>,
 }
 
+/// When a subscriber's topic was first and last recorded.
+pub(super) struct Registration {
+    pub(super) added_at: Timestamp,
+    pub(super) seen_at: Timestamp,
+}
+
 /// Subscribers, workers and deliveries.
 #[derive(Default)]
 pub(super) struct DeliveryTables {
-    /// When each subscriber's topic was last recorded.
-    pub(super) topics: BTreeMap<(String, String), Timestamp>,
+    /// By subscriber and topic.
+    pub(super) topics: BTreeMap<(String, String), Registration>,
     /// Each worker's last heartbeat and lease.
     pub(super) workers: BTreeMap<String, (Timestamp, Duration)>,
     /// The outbox's rows for which deliveries were made.

@@ -285,8 +285,8 @@ impl Results {
 async fn exchange(setup: &Setup, request: &Exchange) -> Result<(Claims, Option<Subscribers>)> {
     let mut claims = setup.deliveries.exchange(request).await?;
     for row in &mut claims.rows {
-        if row.is_belated && setup.is_latest(&row.subscriber) {
-            row.is_overtaken |= revive::has_newer_outcome(&*setup.deliveries, row).await?;
+        if row.is_belated && !row.is_overtaken && setup.is_latest(&row.subscriber) {
+            row.is_overtaken = revive::follows_newer(&*setup.deliveries, row).await?;
         }
     }
 

@@ -95,16 +95,6 @@ async fn may_be_overtaken(store: &dyn DeliveryStore, row: &DeliveryRow) -> Resul
         return Ok(true);
     }
 
-    has_newer_outcome(store, row).await
-}
-
-/// Whether the subscriber has handled a newer message of the delivery's key.
-pub(super) async fn has_newer_outcome(
-    store: &dyn DeliveryStore,
-    row: &DeliveryRow,
-) -> Result<bool> {
-    let Some(key) = &row.names.key else { return Ok(false) };
-
     let is_newer = |ended: &EndedDelivery| match ended.sent_at.cmp(&row.sent_at) {
         // Messages of one transaction can share their time. An older one ends later only if it was requeued.
         Ordering::Equal => {
@@ -112,6 +102,27 @@ pub(super) async fn has_newer_outcome(
         }
         order => order.is_gt(),
     };
+    has_handled(store, row, is_newer).await
+}
+
+/// Whether a belated delivery would run after a newer message of its key. Either order alone can mislead:
+/// a clock can be set back, and a seq can be used again after a restore.
+pub(super) async fn follows_newer(store: &dyn DeliveryStore, row: &DeliveryRow) -> Result<bool> {
+    let is_newer = |ended: &EndedDelivery| match ended.message_seq {
+        Some(seq) => seq > row.message_seq && ended.sent_at >= row.sent_at,
+        None => ended.sent_at > row.sent_at,
+    };
+    has_handled(store, row, is_newer).await
+}
+
+/// Whether the subscriber has handled a newer message of the delivery's key.
+async fn has_handled(
+    store: &dyn DeliveryStore,
+    row: &DeliveryRow,
+    is_newer: impl Fn(&EndedDelivery) -> bool,
+) -> Result<bool> {
+    let Some(key) = &row.names.key else { return Ok(false) };
+
     let outcomes = store.history(HistoryOf::Key(key), i64::MAX, OUTCOMES_SEARCHED).await?;
     Ok(outcomes.iter().any(|ended| {
         ended.subscriber == row.subscriber

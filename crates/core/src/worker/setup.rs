@@ -87,7 +87,7 @@ impl Setup {
     pub(super) fn own(&self) -> Subscribers {
         let own = self.subscribers.iter().filter(|one| !one.is_for_give_ups());
         let topics = own.map(|one| (one.name.to_string(), one.topics.clone()));
-        Subscribers { topics: topics.collect(), has_copies: false }
+        Subscribers { topics: topics.collect(), ..Subscribers::default() }
     }
 
     pub(super) fn index_of(&self, name: &str) -> Option<usize> {

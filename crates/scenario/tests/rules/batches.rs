@@ -71,7 +71,7 @@ fn has_other_failure(facts: &Facts<'_>, sent: &Sent) -> bool {
         .ledger
         .published
         .iter()
-        .any(|(id, at)| *id == sent.id && !facts.is_calm(&(*at..*at + SECOND)));
+        .any(|(id, at)| *id == sent.id && facts.has_fault(&(*at..*at + SECOND)));
     is_deleted
         || (is_unconfirmed && facts.acted(CANCELS, &Job::new("", &sent.id), &EVER))
         || is_duplicate

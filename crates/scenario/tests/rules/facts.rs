@@ -9,7 +9,7 @@ use sendoff_core::store::PauseScope;
 
 use super::Violation;
 use crate::entries::{Command, Fault, Setting};
-use crate::ledger::{Act, Call, FORWARDED_BATCH, Job, Ledger, Moment, NEVER, Span};
+use crate::ledger::{Act, Call, Job, Ledger, Moment, NEVER, Span};
 use crate::scenario::{Definition, Scenario};
 use crate::view::Row;
 use crate::world::World;
@@ -131,11 +131,15 @@ impl<'a> Facts<'a> {
 
     /// Whether the workers were healthy throughout, and had got over every earlier fault.
     pub(super) fn is_calm(&self, span: &Span) -> bool {
+        self.world.is_virtual() && !self.has_fault(span)
+    }
+
+    pub(super) fn has_fault(&self, span: &Span) -> bool {
         let widened = span.start.saturating_sub(self.world.lease() + SECOND * 4)..span.end;
         let disturbs = |(fault, time): &(Fault, Span)| {
             *fault != Fault::TargetOutage && overlap(time, &widened)
         };
-        self.world.is_virtual() && !self.ledger.faults.iter().any(disturbs)
+        self.ledger.faults.iter().any(disturbs)
     }
 
     /// Whether the call's worker had its lease. A worker without one may run beside its successor.
@@ -182,9 +186,8 @@ impl<'a> Facts<'a> {
             && !self.acted(REPEATS, job, &EVER)
     }
 
-    /// Whether the batch in the message's header has additions that it does not list yet.
-    pub(super) fn awaits_list(&self, id: &str, at: Moment) -> bool {
-        let Some(batch) = self.header_of(id) else { return false };
+    /// Whether the batch has additions that it does not list yet.
+    pub(super) fn awaits_list(&self, batch: &str, at: Moment) -> bool {
         let members = self
             .ledger
             .sent
@@ -195,11 +198,6 @@ impl<'a> Facts<'a> {
         let shown =
             view.and_then(|view| view.batches.iter().find(|shown| shown.status.id == batch));
         members.count() as u64 > shown.map_or(0, |shown| shown.status.total)
-    }
-
-    pub(super) fn header_of(&self, id: &str) -> Option<&'a str> {
-        let sent = self.ledger.message(id)?;
-        sent.batch.as_deref().or(sent.is_forwarded.then_some(FORWARDED_BATCH))
     }
 
     /// How many deliveries the job may have had. A resend makes another, even if one is waiting.
@@ -221,6 +219,18 @@ impl<'a> Facts<'a> {
                 && overlap(span, &(since..by))
         });
         deaths.count()
+    }
+
+    /// Whether the view at this moment shows such a suspicion, and there were enough crashes to cause it.
+    pub(super) fn is_suspected(
+        &self,
+        job: &Job,
+        at: Moment,
+        suspicion: u32,
+        crashes: usize,
+    ) -> bool {
+        self.rows(job).iter().any(|(seen_at, row)| *seen_at == at && row.suspicion >= suspicion)
+            && self.crashes_max(job, at) >= crashes
     }
 
     fn is_within(&self, id: &str, batch: &str) -> bool {
@@ -257,10 +267,7 @@ impl<'a> Facts<'a> {
     /// Whether one of the exceptions of G3 lets later messages overtake this one.
     pub(super) fn may_have_left_its_place(&self, job: &Job, by: Moment) -> bool {
         let topic = self.ledger.message(&job.id).map(|sent| sent.topic);
-        let passed_for_member = self.rows(job).iter().any(|(at, _)| self.awaits_list(&job.id, *at))
-            || self.calls(job).iter().any(|call| self.awaits_list(&job.id, call.span.start));
         let frees_key = self.batch_of(&job.id).is_some()
-            || passed_for_member
             || self.scenario.versions_of(&job.subscriber).any(Definition::continues_after_give_up);
 
         (frees_key && self.may_have_been_quarantined(job, by))

@@ -1,10 +1,9 @@
 //! Rule 2: with `latest`, the newest update runs, and only an operator runs an older one after it.
 
-use sendoff_core::store::PauseScope;
 use sendoff_core::store::delivery::DeliveryState;
 
-use super::facts::{CANCELS, DELETES, EVER, Facts, REPEATS, REQUEUES, SECOND, overlap, until};
-use crate::entries::{Command, Fault, Setting};
+use super::facts::{CANCELS, DELETES, EVER, Facts, REPEATS, REQUEUES, SECOND, until};
+use crate::entries::{Command, Setting};
 use crate::ledger::{Call, Job, NEVER, Sent};
 
 pub(super) fn check(facts: &Facts<'_>) {
@@ -62,22 +61,10 @@ fn follows_no_newer_update(facts: &Facts<'_>, call: &Call, sent: &Sent, earlier:
 
     if let Some(newer) = earlier.iter().find(|other| is_newer(other))
         && facts.had_lease(call)
-        && !was_held_for_its_target(facts, call, sent)
     {
         let subject = format_args!("{} after {}", call.job, newer.job.id);
         facts.report("an older update ran after a newer one", call.span.start, subject);
     }
-}
-
-/// A message from before its subscriber's deploy gets its delivery only when the relay reads it again.
-fn was_held_for_its_target(facts: &Facts<'_>, call: &Call, sent: &Sent) -> bool {
-    let waited = sent.transaction.start..call.span.start;
-    let mut pauses = facts.ledger.pauses.iter().filter(|(_, pause)| overlap(pause, &waited));
-    let mut faults = facts.ledger.faults.iter().filter(|(_, span)| overlap(span, &waited));
-
-    let was_held = pauses.any(|(scope, _)| !matches!(scope, PauseScope::Target(_)))
-        || faults.any(|(fault, _)| *fault == Fault::TargetOutage);
-    was_held && !facts.always_takes(&call.job.subscriber, sent.topic)
 }
 
 /// A message must not run if its successor was waiting before a worker chose it.
@@ -94,8 +81,6 @@ fn had_no_successor(facts: &Facts<'_>, call: &Call) {
         && next.state == DeliveryState::Waiting
         && facts.batch_of(&next.job.id).is_none()
         && !was_touched
-        && !facts.awaits_list(&call.job.id, at)
-        && !facts.awaits_list(&next.job.id, at)
         && !facts.may_have_left_its_place(&next.job, at);
     if is_successor
         && line.iter().all(|row| !row.is_claimed)

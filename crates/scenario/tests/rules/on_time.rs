@@ -77,10 +77,7 @@ fn is_not_early(facts: &Facts<'_>, call: &Call) {
             && (other.transaction.start + window < at + margin
                 || facts.acted(REQUEUES, &other_job, &until(at)))
     };
-    let has_window = key.is_some()
-        && sent.batch.is_none()
-        && !facts.awaits_list(&job.id, at)
-        && facts.is_calm(&last(window, at));
+    let has_window = key.is_some() && sent.batch.is_none() && facts.is_calm(&last(window, at));
     if has_window && !facts.ledger.sent.iter().any(opens_window) {
         facts.report("an update ran within its window", at, job);
     }
@@ -171,15 +168,15 @@ fn must_wait(facts: &Facts<'_>, definition: &Definition, row: &Row, at: Moment) 
 
 /// A worker runs one message at a time that has crashed often. It may keep claiming and returning another.
 fn is_kept_apart(facts: &Facts<'_>, job: &Job, at: Moment) -> bool {
-    let has_crashed_often = |job: &Job| facts.crashes_max(job, at) >= 3;
+    let has_crashed_often = |job: &Job| facts.is_suspected(job, at, 4, 3);
     let mut running = facts.ledger.calls.iter().filter(|call| call.span.contains(&at));
     has_crashed_often(job) && running.any(|call| has_crashed_often(&call.job))
 }
 
-/// A cancelled batch must list its additions before a worker can tell whether to skip the message.
+/// A cancelled batch must list its additions before a worker can tell whether to skip a new member.
 fn awaits_cancelled_batch(facts: &Facts<'_>, job: &Job, at: Moment) -> bool {
-    let Some(batch) = facts.header_of(&job.id) else { return false };
-    facts.acted(CANCELS, &Job::new("", batch), &until(at)) && facts.awaits_list(&job.id, at)
+    let Some(batch) = facts.batch_of(&job.id) else { return false };
+    facts.acted(CANCELS, &Job::new("", batch), &until(at)) && facts.awaits_list(batch, at)
 }
 
 fn runs_or_backs_off(facts: &Facts<'_>, job: &Job, at: Moment) -> bool {
@@ -311,7 +308,7 @@ fn has_free_handler(facts: &Facts<'_>, definition: &Definition, job: &Job, at: M
     workers.any(|(process, _)| {
         let mut running = facts.running(process, at);
         let runs_alone = |call: &&Call| {
-            at < call.span.start + ALONE_FOR && facts.crashes_max(&call.job, at) >= 2
+            at < call.span.start + ALONE_FOR && facts.is_suspected(&call.job, at, 2, 2)
         };
         if running.iter().any(runs_alone) || keeper.is_some_and(|keeper| keeper != process) {
             return false;
@@ -366,7 +363,7 @@ fn ticks_are_made(facts: &Facts<'_>, view: &View) {
                 && (row.is_claimed
                     || definition.has(Setting::PeriodMax)
                     // It may be waiting for the claim that quarantines it.
-                    || facts.crashes_max(&row.job, view.at) >= 4
+                    || (row.suspicion >= 8 && facts.crashes_max(&row.job, view.at) >= 4)
                     || facts.may_have_been_quarantined(&row.job, view.at))
         };
         let mut views =

@@ -61,14 +61,18 @@ fn outcome_is_true(facts: &Facts<'_>, ended: &EndedDelivery) {
         .iter()
         .any(|setting| facts.ever_has(&job.subscriber, *setting));
     // A cap can split a period, and so make a superseded tick anew.
-    let may_be_remade = facts.ever_has(&job.subscriber, Setting::PeriodMax);
+    let is_remade = facts.ever_has(&job.subscriber, Setting::PeriodMax)
+        && facts.calls(&job).iter().any(|call| {
+            call.is_applied
+                && facts.world.origin + call.span.end + facts.world.beats(1) / 2 >= ended.ended_at
+        });
 
     let is_true = match ended.outcome.as_str() {
         "handled" => is_applied,
         "duplicate" => is_applied && (is_repeated || found_duplicate),
         "discarded" => job.subscriber == RETIRED || facts.acted(DELETES, &job, &EVER),
         "skipped" => (is_repeated || !is_applied) && facts.acted(CANCELS, &job, &EVER),
-        "superseded" => (is_repeated || may_be_remade || !is_applied) && is_replaceable,
+        "superseded" => (is_repeated || is_remade || !is_applied) && is_replaceable,
         _ => false,
     };
     if !is_true {

@@ -27,6 +27,9 @@ pub struct EndedDelivery {
     pub sent_at: Timestamp,
     /// When the outcome was recorded.
     pub ended_at: Timestamp,
+    /// The seq that the message had in the outbox. Workers up to 0.1.5 do not record it.
+    #[doc(hidden)]
+    pub message_seq: Option<i64>,
 }
 
 impl EndedDelivery {

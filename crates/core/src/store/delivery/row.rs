@@ -170,16 +170,17 @@ pub struct DeliveryRow {
     /// A newer delivery of its key went ahead while it was quarantined.
     #[doc(hidden)]
     pub is_overtaken: bool,
-    /// Its message was quarantined in the outbox until it found a subscriber, so a newer one may have run already.
+    /// Its message waited in the outbox before the subscriber took its topic, so a newer one may have run already.
     #[doc(hidden)]
     pub is_belated: bool,
+    /// The seq that its message had in the outbox.
+    #[doc(hidden)]
+    pub message_seq: i64,
     /// The first column that could not be decoded. Such a delivery can be listed and discarded, but not run.
     #[doc(hidden)]
     pub invalid_column: Option<&'static str>,
     /// In an exchange, whether the barrier that its header names lists it.
     pub(crate) membership: Membership,
-    /// In the memory store, the seq that its message had in the outbox.
-    pub(crate) message_seq: i64,
     /// In the memory store, whether an operator retried its message or ran it again. It then supersedes no other.
     pub(crate) is_rerun: bool,
 }

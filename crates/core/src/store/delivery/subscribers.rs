@@ -8,6 +8,7 @@ use super::row::MessageNames;
 use crate::error::{Error, ErrorKind};
 use crate::message::{RESERVED_PREFIX, TopicPattern};
 use crate::schedule::Tick;
+use crate::time::Timestamp;
 
 /// The error of a quarantined message that a worker requeues once someone takes it.
 pub(crate) const NO_SUBSCRIBER: &str = "no subscriber or target takes this topic";
@@ -16,13 +17,22 @@ pub(crate) const NO_SUBSCRIBER: &str = "no subscriber or target takes this topic
 ///
 /// Relays are listed too, so that their messages wait for them while only workers are running. Their
 /// names have a dot, and their topics are those that they publish even if a subscriber takes them.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, Eq)]
 #[non_exhaustive]
 pub struct Subscribers {
     /// By name.
     pub topics: BTreeMap<String, Vec<TopicPattern>>,
     /// A worker of 0.1.3 has run since its copies were last converted. Relays then publish nothing.
     pub has_copies: bool,
+    /// By name, when each topic was registered, if the store has recorded that.
+    pub(crate) added_at: BTreeMap<String, BTreeMap<String, Timestamp>>,
+}
+
+impl PartialEq for Subscribers {
+    /// Ignores the times, so that a store returns what was registered with it.
+    fn eq(&self, other: &Self) -> bool {
+        self.topics == other.topics && self.has_copies == other.has_copies
+    }
 }
 
 impl Subscribers {
@@ -34,7 +44,7 @@ impl Subscribers {
     /// One subscriber.
     #[must_use]
     pub fn one(name: &str, topics: Vec<TopicPattern>) -> Self {
-        Self { topics: BTreeMap::from([(name.to_owned(), topics)]), has_copies: false }
+        Self { topics: BTreeMap::from([(name.to_owned(), topics)]), ..Self::default() }
     }
 
     /// The error for a name that no subscriber has.
@@ -51,6 +61,19 @@ impl Subscribers {
         topics.extend(
             topic.parse().ok().filter(|one| topic != GiveUp::TOPIC && !topics.contains(one)),
         );
+    }
+
+    /// Like [`Self::add`], for a topic that was registered at this time.
+    #[doc(hidden)]
+    pub fn add_since(&mut self, name: &str, topic: &str, added_at: Timestamp) {
+        self.add(name, topic);
+        self.added_at.entry(name.to_owned()).or_default().insert(topic.to_owned(), added_at);
+    }
+
+    fn subscribed_at(&self, name: &str, topic: &str) -> Option<Timestamp> {
+        let times = self.added_at.get(name)?;
+        let patterns = self.topics.get(name)?.iter().filter(|pattern| pattern.matches(topic));
+        patterns.map(|pattern| times.get(pattern.as_str()).copied()).min()?
     }
 
     /// The subscribers, without the relays.
@@ -118,7 +141,8 @@ impl Subscribers {
         let delivery = |subscriber, prefix_bytes: usize| {
             let key = message.key.as_ref().map(|key| &key[prefix_bytes..]);
             let line = key.map(|key| Line::of(subscriber, key).0);
-            NewDelivery { subscriber, line, prefix_bytes }
+            let subscribed_at = self.subscribed_at(subscriber, &message.topic).unwrap_or_default();
+            NewDelivery { subscriber, line, prefix_bytes, subscribed_at }
         };
         if let Some((subscriber, prefix_bytes)) = self.copy_for(message) {
             return vec![delivery(subscriber, prefix_bytes)];
@@ -143,4 +167,7 @@ pub struct NewDelivery<'a> {
     /// If not 0, the message is a copy that 0.1.3 made for the subscriber. Its source, topic and key lose
     /// this many bytes at their start, and it is deleted from the outbox.
     pub prefix_bytes: usize,
+    /// Since when the subscriber has taken the topic. An earlier message gets a [belated](super::DeliveryRow::is_belated) delivery.
+    #[doc(hidden)]
+    pub subscribed_at: Timestamp,
 }

@@ -187,16 +187,16 @@ fn insert(sql: &Sql, rows: &[NewRow<'_>], exchange: &Exchange) -> String {
             "prefix",
             Param::integers(rows.iter().map(|row| row.delivery.prefix_bytes.try_into().ok())),
         ),
+        (
+            "subscribed_at",
+            Param::integers(rows.iter().map(|row| row.delivery.subscribed_at.as_microsecond())),
+        ),
         ("wanted", Param::integers(rows.iter().map(|row| row.start as i64))),
     ]);
     let (behind, claimed) = (Start::Behind as i64, Start::Claimed as i64);
 
-    // Quarantined messages come without their names, so a usual fan-out is spared this search.
-    let may_be_belated = rows.iter().any(|row| row.message.original.names.is_none());
-    let overtaken = if may_be_belated { overtaken::of_belated(sql) } else { "0".to_owned() };
-
     let table = format!(
-        "(SELECT v.*, {overtaken} AS overtaken, CASE WHEN v.wanted <> {behind} AND (SELECT 1 FROM {} LIMIT 1) IS NULL THEN v.wanted ELSE {behind} END AS place
+        "(SELECT v.*, CASE WHEN v.wanted <> {behind} AND (SELECT 1 FROM {} LIMIT 1) IS NULL THEN v.wanted ELSE {behind} END AS place
             FROM {planned} ORDER BY v.n {}) v",
         sql.in_order("line", "v.line", "0", ""),
         sql.fence(),
@@ -221,20 +221,14 @@ fn insert(sql: &Sql, rows: &[NewRow<'_>], exchange: &Exchange) -> String {
     // A message that comes back for a retry may be older than those before it. With a list of failures,
     // even an empty one, it supersedes none of them.
     let failures = "CASE WHEN o.retry_at IS NOT NULL THEN '[]' END";
-    let copy = copy(
-        sql,
-        "v.subscriber",
-        "v.line",
-        &format!(
-            "{start}, {failures}, CASE WHEN o.quarantined_at IS NOT NULL THEN v.overtaken END"
-        ),
-        &sql.time(SENT_AT),
-        &names.join(", "),
-    );
+    let sent_at = sql.time(SENT_AT);
+    let start = format!("{start}, {failures}, {}", overtaken::of_new(sql, &sent_at));
+
+    let copy = copy(sql, "v.subscriber", "v.line", &start, &sent_at, &names.join(", "));
     format!("{copy} FROM {table} {} ORDER BY v.n", unseen(sql))
 }
 
-fn body(sql: &Sql) -> &'static str {
+pub(super) fn body(sql: &Sql) -> &'static str {
     match sql.dialect {
         Dialect::Postgres => "o.body",
         Dialect::MySql => "coalesce(o.body, '')",

@@ -6,12 +6,13 @@ use sendoff_core::store::FailedAttempt;
 use sendoff_core::store::delivery::{EndedDelivery, HistoryOf};
 
 use super::dialect::{Dialect, Sql, Statement};
-use super::read::{names, number, text, time};
+use super::read::{integer, names, number, text, time};
 use crate::sql::value::Fields;
 
 const TABLE: &str = "sendoff_outbox_outcome";
 /// The columns that come from the delivery.
-const COPIED: &str = "sent_at, attempts, subscriber, id, source, topic, `key`, worker, failures";
+const COPIED: &str =
+    "sent_at, attempts, subscriber, id, source, topic, `key`, worker, failures, message_seq";
 
 /// An expression for how long outcomes are kept, in microseconds.
 pub(super) fn retention() -> String {
@@ -100,6 +101,7 @@ pub(super) fn to_ended(mut fields: Fields) -> EndedDelivery {
     (one.subscriber, one.names, one.worker) = (text(row), names(row), row.lossy_text());
     one.last_error =
         FailedAttempt::parse_list(&text(row)).into_iter().next().map(|last| last.error);
+    one.message_seq = integer(row);
     one
 }
 

@@ -41,8 +41,16 @@ pub(super) fn by_line(sql: &Sql, line: i64, rows: &str) -> String {
     )
 }
 
-/// The value of `overtaken` for a belated delivery of the message `v.seq`, at the end of the line `v.line`.
-pub(super) fn of_belated(sql: &Sql) -> String {
-    let is_newer = "CASE WHEN l.overtaken = 1 OR l.message_seq > v.seq THEN 1 END";
-    format!("coalesce({}, 0)", sql.last_in_line(is_newer, "v.line"))
+/// The value of `overtaken` for a new delivery of the message `o`, at the end of the line `v.line`.
+pub(super) fn of_new(sql: &Sql, sent_at: &str) -> String {
+    let is_belated = format!(
+        "o.quarantined_at IS NOT NULL OR (o.due_at IS NULL AND {} <= v.subscribed_at)",
+        sql.time("o.created_at")
+    );
+    let is_newer = format!("CASE WHEN l.message_seq > o.seq AND l.sent_at >= {sent_at} THEN 1 END");
+
+    format!(
+        "CASE WHEN {is_belated} THEN coalesce({}, 0) END",
+        sql.last_in_line(&is_newer, "v.line")
+    )
 }

@@ -47,11 +47,11 @@ pub(crate) const fn has_copies(dialect: Dialect) -> &'static str {
     }
 }
 
-/// Returns names and topics, and an empty name if there are copies.
+/// Returns names, topics and times, and an empty name if there are copies.
 pub(super) fn subscribers(sql: &Sql) -> String {
     format!(
-        "SELECT name, topic FROM sendoff_outbox_subscriber
-         UNION ALL SELECT '', '' FROM (SELECT 1) one WHERE {} ORDER BY 1, 2",
+        "SELECT name, topic, added_at FROM sendoff_outbox_subscriber
+         UNION ALL SELECT '', '', NULL FROM (SELECT 1) one WHERE {} ORDER BY 1, 2",
         has_copies(sql.dialect)
     )
 }
@@ -61,7 +61,7 @@ pub(super) fn to_subscribers(rows: Vec<Fields>) -> Subscribers {
     for mut row in rows {
         match text(&mut row).as_str() {
             "" => all.has_copies = true,
-            name => all.add(name, &text(&mut row)),
+            name => all.add_since(name, &text(&mut row), time(&mut row).unwrap_or_default()),
         }
     }
     all

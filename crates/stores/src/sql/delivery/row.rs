@@ -11,12 +11,13 @@ use sendoff_core::time::Timestamp;
 use crate::sql::value::{Fields, Value};
 
 /// Each column's name, and its expression on the delivery `d`. A query can supply those that are null here.
-const COLUMNS: [(&str, &str); 36] = [
+const COLUMNS: [(&str, &str); 37] = [
     ("seq", "d.seq"),
     ("subscriber", "d.subscriber"),
     ("queue", "d.queue"),
     ("line", "d.line"),
     ("first_seq", "d.first_seq"),
+    ("message_seq", "d.message_seq"),
     ("overtaken", "d.overtaken"),
     ("state", "d.state"),
     ("run_at", "d.run_at"),
@@ -81,6 +82,7 @@ pub(super) fn decode(fields: Fields) -> DeliveryRow {
     row.queue = from.required("queue", text);
     row.line = from.optional("line", number);
     row.first_seq = from.optional("first_seq", number);
+    row.message_seq = from.required("message_seq", number);
     if let Some(overtaken) = from.optional("overtaken", number::<u8>) {
         row.is_overtaken = overtaken == 1;
         row.is_belated = overtaken == 0;

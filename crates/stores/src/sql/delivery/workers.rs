@@ -25,20 +25,29 @@ pub(super) fn register(dialect: Dialect, all: &Subscribers, keep: Duration) -> V
         let names = sql.is_in(Param::texts(all.topics.keys().map(String::as_str)));
         format!("sendoff_outbox_subscriber WHERE name {names}")
     };
+    let table = |sql: &Sql| {
+        let (names, topics): (Vec<_>, Vec<_>) = pairs.iter().copied().unzip();
+        sql.table([("name", Param::texts(names)), ("topic", Param::texts(topics))])
+    };
+
     let forget = |sql: &Sql| {
+        let stale =
+            format!("{} AND abs({} - seen_at) >= {}", rows(sql), sql.now(), sql.micros(keep));
+        if pairs.is_empty() {
+            return format!("DELETE FROM {stale}");
+        }
+
+        // A topic that is recorded again keeps the time at which it was added.
         format!(
-            "DELETE FROM {} AND abs({} - seen_at) >= {}",
-            rows(sql),
-            sql.now(),
-            sql.micros(keep)
+            "DELETE FROM {stale} AND (name, topic) NOT IN (SELECT v.name, v.topic FROM {})",
+            table(sql)
         )
     };
     let record = |sql: &Sql| {
-        let (names, topics): (Vec<_>, Vec<_>) = pairs.iter().copied().unzip();
         format!(
-            "INSERT INTO sendoff_outbox_subscriber (name, topic, seen_at)
-             SELECT v.name, v.topic, {now} FROM {} WHERE true {} seen_at = {now}",
-            sql.table([("name", Param::texts(names)), ("topic", Param::texts(topics))]),
+            "INSERT INTO sendoff_outbox_subscriber (name, topic, seen_at, added_at)
+             SELECT v.name, v.topic, {now}, {now} FROM {} WHERE true {} seen_at = {now}",
+            table(sql),
             sql.on_conflict("name, topic"),
             now = sql.now(),
         )

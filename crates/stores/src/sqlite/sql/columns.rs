@@ -1,7 +1,7 @@
 //! Columns that schema versions add to existing tables.
 
 /// The version, an existence check and the `ALTER TABLE`. They run before that version's migration.
-pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 20] = [
+pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 22] = [
     (
         3,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox') WHERE name = 'holds')",
@@ -102,5 +102,15 @@ pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 20] = [
         11,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_barrier_member') WHERE name = 'last_failure')",
         "ALTER TABLE sendoff_barrier_member ADD COLUMN last_failure TEXT",
+    ),
+    (
+        11,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_subscriber') WHERE name = 'added_at')",
+        "ALTER TABLE sendoff_outbox_subscriber ADD COLUMN added_at INTEGER",
+    ),
+    (
+        11,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_outcome') WHERE name = 'message_seq')",
+        "ALTER TABLE sendoff_outbox_outcome ADD COLUMN message_seq INTEGER",
     ),
 ];

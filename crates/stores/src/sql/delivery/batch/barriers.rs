@@ -39,6 +39,13 @@ pub(super) fn member_value(sql: &Sql, value: &str, no: &str, id: &str) -> String
 
 /// Whether the outbox has a command with one of these actions for a barrier.
 pub(super) fn has_command(sql: &Sql, id: &str, actions: &[&str]) -> String {
+    let places = commands(sql, id, actions);
+    let found = Vec::from_iter(places.iter().map(|rows| format!("(SELECT 1 FROM {rows} LIMIT 1)")));
+    format!("coalesce({}, 0) = 1", found.join(", "))
+}
+
+/// For each index of the outbox, the text after `FROM` that reads such commands `o`.
+pub(super) fn commands(sql: &Sql, id: &str, actions: &[&str]) -> Vec<String> {
     let prefix = BatchCommand::KEY_PREFIX;
     let key = match sql.dialect {
         Dialect::MySql => format!("concat('{prefix}', {id})"),
@@ -66,9 +73,9 @@ pub(super) fn has_command(sql: &Sql, id: &str, actions: &[&str]) -> String {
         Vec::from_iter(actions.iter().map(|action| format!("'$sendoff.barrier.{action}'")))
             .join(", ");
     let found = places.iter().map(|place| {
-        format!("(SELECT 1 FROM {place} AND o.`key` = {key} AND o.topic IN ({topics}) AND o.quarantined_at IS NULL AND o.due_at IS NULL LIMIT 1)")
+        format!("{place} AND o.`key` = {key} AND o.topic IN ({topics}) AND o.quarantined_at IS NULL AND o.due_at IS NULL")
     });
-    format!("coalesce({}, 0) = 1", Vec::from_iter(found).join(", "))
+    found.collect()
 }
 
 pub(super) fn by_id(sql: &Sql, tenant: &str, ids: &[&str]) -> String {
@@ -133,15 +140,6 @@ pub(super) fn have_succeeded(sql: &Sql, members: &[&BatchMember]) -> String {
             ("id", Param::texts(members.iter().map(|one| one.id.as_str()))),
         ]),
         sql.fence(),
-    )
-}
-
-/// Returns those of the barriers that a waiting command adds members to.
-pub(super) fn growing(sql: &Sql, ids: &BTreeSet<&str>) -> String {
-    let table = sql.table([("id", Param::texts(ids.iter().copied()))]);
-    format!(
-        "SELECT v.id FROM {table} WHERE {}",
-        has_command(sql, "v.id", &["create", "grow", "add"])
     )
 }
 

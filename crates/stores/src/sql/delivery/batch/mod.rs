@@ -1,5 +1,6 @@
 //! The [`BatchStore`] of all three databases.
 
+mod additions;
 mod barriers;
 mod children;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
@@ -38,17 +39,17 @@ impl BatchStore for Deliveries {
     async fn memberships(&self, members: &[&BatchMember]) -> Result<Vec<Membership>> {
         let mut all = self.listed(members).await?;
         let unknown = members.iter().zip(&all).filter(|(_, found)| found.is_none());
-        let (batches, mut growing) =
-            (BTreeSet::from_iter(unknown.map(|(one, _)| one.batch.as_str())), BTreeSet::new());
-        if !batches.is_empty() {
-            let mut rows =
-                self.query(Purpose::Work, |sql| barriers::growing(sql, &batches)).await?;
-            growing.extend(rows.iter_mut().map(text));
+        let batches = BTreeSet::from_iter(unknown.map(|(member, _)| member.batch.as_str()));
+
+        let additions = self.additions(batches).await?;
+        if !additions.is_empty() {
             // A command may have been applied between the two reads.
             all = self.listed(members).await?;
         }
-        let otherwise = |one: &BatchMember| {
-            if growing.contains(&one.batch) { Membership::Undecided } else { Membership::Unlisted }
+
+        let otherwise = |member: &BatchMember| match additions.get(member.batch.as_str()) {
+            Some(waiting) if waiting.may_include(&member.id) => Membership::Undecided,
+            _ => Membership::Unlisted,
         };
         Ok(members
             .iter()
