@@ -7,6 +7,7 @@ mod dynamodb;
 #[cfg(feature = "postgres")]
 mod environment;
 mod handler_cases;
+mod large_writes;
 mod mysql;
 #[cfg(feature = "sqlx-0_9-sqlite")]
 mod on_thread;

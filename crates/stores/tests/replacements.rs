@@ -352,6 +352,7 @@ macro_rules! on_each_database {
         }
     )*};
 }
+pub(crate) use on_each_database;
 
 on_each_database!(
     requeued_deliveries_keep_their_send_order,

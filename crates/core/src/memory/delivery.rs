@@ -250,7 +250,7 @@ impl State {
         now: Timestamp,
     ) -> BTreeSet<String> {
         let mut takers = BTreeSet::new();
-        for Original { seq, names: expected, failures } in messages {
+        for Original { seq, names: expected, failures, .. } in messages {
             let Some(row) = self.rows.get(seq).cloned() else { continue };
             let is_other = expected.as_ref().is_some_and(|names| names.id != row.plain.id);
             if is_other || self.deliveries.fanned_out.contains(seq) {

@@ -65,13 +65,16 @@ pub struct Original {
     pub names: Option<MessageNames>,
     /// The failures of a copy, which its delivery starts with.
     pub failures: Option<Box<Release>>,
+    /// Its size, which bounds the transactions that copy it. The store reads it together with missing names.
+    #[doc(hidden)]
+    pub size: usize,
 }
 
 impl Original {
     /// A message that has not failed.
     #[must_use]
     pub fn new(seq: i64, names: Option<MessageNames>) -> Self {
-        Self { seq, names, failures: None }
+        Self { seq, names, failures: None, size: 0 }
     }
 }
 
@@ -159,6 +162,12 @@ pub struct Update {
     /// For a tick, its schedule and the result to record there.
     #[doc(hidden)]
     pub tick_result: Option<Box<(String, TickResult)>>,
+    /// Its [`DeliveryRow::message_seq`].
+    #[doc(hidden)]
+    pub message_seq: i64,
+    /// The size of its body, which some changes copy.
+    #[doc(hidden)]
+    pub size: usize,
 }
 
 impl Update {
@@ -177,6 +186,8 @@ impl Update {
             unless_overtaken: false,
             overtakes: None,
             tick_result: None,
+            message_seq: row.message_seq,
+            size: row.body_bytes.min(1 << 30).try_into().unwrap_or_default(),
         }
     }
 

@@ -78,7 +78,7 @@ use crate::error::Result;
 /// Writes to deliveries are atomic, and run one at a time across all processes. So an append to a line
 /// cannot miss the end of its last delivery. A write must not wait for its caller once it has begun, or a
 /// frozen process would stop the others. For the same reason, a write leaves out the deliveries that
-/// another session has locked. All times use the database's clock.
+/// another session has locked. A large call may take several writes, in order. All times use the database's clock.
 #[async_trait]
 pub trait DeliveryStore: MemberStore + SubscriberAdmin + fmt::Debug + 'static {
     /// Reads the subscribers.

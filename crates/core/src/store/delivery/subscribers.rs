@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::give_up::GiveUp;
 use super::line::Line;
+use super::prefixed;
 use super::row::MessageNames;
 use crate::error::{Error, ErrorKind};
 use crate::message::{RESERVED_PREFIX, TopicPattern};
@@ -170,4 +171,13 @@ pub struct NewDelivery<'a> {
     /// Since when the subscriber has taken the topic. An earlier message gets a [belated](super::DeliveryRow::is_belated) delivery.
     #[doc(hidden)]
     pub subscribed_at: Timestamp,
+}
+
+impl NewDelivery<'_> {
+    /// A hash of the subscriber's name, which is the same in every release.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn subscriber_hash(&self) -> i64 {
+        prefixed::hash(self.subscriber)
+    }
 }

@@ -14,12 +14,12 @@ use sendoff_core::store::delivery::{
 
 use super::dialect::{Dialect, Sql};
 use super::read::{self, first_in_line, number, text, time};
-use super::{Deliveries, Purpose, activity, claim, fan_out, history};
+use super::{Deliveries, Purpose, activity, claim, fan_out, history, write_limit};
 
 /// How many of a subscriber's oldest deliveries are searched for one that is not held.
 const SEARCHED_MAX: u32 = 1_000;
-/// This keeps each transaction short, because workers wait for it.
-const REDELIVERED_AT_ONCE: usize = 50;
+/// A message takes two statements of its own, so it costs as much as this many rows of a fan-out.
+const ROWS_PER_REDELIVERY: usize = 10;
 
 #[async_trait]
 impl SubscriberAdmin for Deliveries {
@@ -96,14 +96,21 @@ impl SubscriberAdmin for Deliveries {
         subscriber: &str,
         messages: &[(&RetainedMessage, Option<i64>)],
     ) -> Result<u64> {
+        let parts = self.limit.split(messages, |(message, _)| {
+            let size = usize::try_from(message.body_bytes).unwrap_or_default();
+            size + write_limit::of_copy(0) * ROWS_PER_REDELIVERY
+        });
+
         let mut made = 0;
-        for messages in messages.chunks(REDELIVERED_AT_ONCE) {
+        for write_limit::Part { items: messages, weight } in parts {
             let pairs = messages
                 .iter()
                 .flat_map(|(one, line)| fan_out::redeliver(self.dialect, subscriber, one, *line));
             let promote =
                 claim::promote_lines(self.dialect, messages.iter().filter_map(|(_, line)| *line));
-            let counts = self.write(Purpose::Durable, pairs.chain(promote).collect()).await?;
+            let result = self.write(Purpose::Durable, pairs.chain(promote).collect()).await;
+
+            let counts = self.limit.adapt(weight, result)?;
             made += counts.iter().skip(1).step_by(2).sum::<u64>();
         }
         Ok(made)

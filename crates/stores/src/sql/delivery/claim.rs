@@ -13,18 +13,24 @@ use super::unsupported;
 /// Whether the delivery `f` is neither ready, claimed nor quarantined.
 const IS_IDLE: &str = "coalesce(f.ready_at, f.claim, f.quarantined_at) IS NULL";
 
+/// Each want can claim one delivery that is larger than its share, until the exchange has claimed this much.
+const CLAIMED_BYTES_MAX: usize = 16 << 20;
+
 pub(super) fn want(dialect: Dialect, exchange: &Exchange, want: &Want) -> Result<Statement> {
     // Claims the candidates in order, up to the size limit or the first candidate that `stops` the run.
     let statement = |candidates: &dyn Fn(&Sql) -> String| {
         dialect.statement(|sql| {
+            let claim = sql.integer(exchange.claim);
+            let worker = sql.text(exchange.worker.as_str());
+            let share = sql.count(exchange.bytes_max.max(1));
+
+            let claimed_bytes = format!("(SELECT coalesce(sum(a.size), 0) FROM {} WHERE a.claim = {claim})", sql.deliveries("a", "claim"));
             let seqs = format!(
-                "SELECT seq FROM (SELECT seq, sum(size) OVER w - size AS bytes, sum(stops) OVER w AS stops
+                "SELECT seq FROM (SELECT seq, size, sum(size) OVER w - size AS bytes, sum(stops) OVER w AS stops
                    FROM ({}) c WINDOW w AS (ORDER BY place, seq ROWS UNBOUNDED PRECEDING)) c
-                  WHERE bytes < {} AND stops = 0",
+                  WHERE bytes < {share} AND stops = 0 AND (size < {share} OR {claimed_bytes} < {CLAIMED_BYTES_MAX})",
                 candidates(sql),
-                sql.count(exchange.bytes_max.max(1)),
             );
-            let (claim, worker) = (sql.integer(exchange.claim), sql.text(exchange.worker.as_str()));
             sql.update(&seqs, &format!("claim = {claim}, worker = {worker}, ready_at = NULL"))
         })
     };

@@ -1,4 +1,4 @@
-//! Assembles the one write that stores results, fans out and claims.
+//! Assembles the write that stores results, fans out and claims.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -8,8 +8,8 @@ use sendoff_core::{ErrorKind, Result};
 
 use super::dialect::{Dialect, Param, Statement};
 use super::{
-    Deliveries, Purpose, claim, fan_out, locked, overtaken, queues, read, report, row, schedule,
-    write,
+    Deliveries, Purpose, claim, locked, overtaken, queues, read, report, row, schedule, write,
+    write_limit,
 };
 
 /// Who stores the updates.
@@ -22,11 +22,40 @@ pub(super) enum Writer {
 }
 
 impl Deliveries {
+    /// Results that do not fit in one transaction take several, of which the last makes the claims.
     pub(super) async fn store_and_claim(
         &self,
         exchange: &Exchange,
         writer: Writer,
     ) -> Result<Claims> {
+        let mut parts = self.limit.split(&exchange.updates, write_limit::of_update);
+        let Some(last) = parts.pop() else { return self.exchange_unlocked(exchange, writer).await };
+
+        let mut earlier = Claims::default();
+        for part in &parts {
+            let mut results = Exchange::default();
+            results.updates = part.items.to_vec();
+
+            let stored =
+                self.limit.adapt(part.weight, self.exchange_unlocked(&results, writer).await)?;
+            earlier.lost.extend(stored.lost);
+            earlier.locked.extend(stored.locked);
+        }
+
+        let mut rest = Cow::Borrowed(exchange);
+        if !parts.is_empty() {
+            rest.to_mut().updates = last.items.to_vec();
+        }
+        let mut claims =
+            self.limit.adapt(last.weight, self.exchange_unlocked(&rest, writer).await)?;
+
+        claims.lost.splice(..0, earlier.lost);
+        claims.locked.extend(earlier.locked);
+        Ok(claims)
+    }
+
+    /// One transaction, without the updates whose rows another session has locked.
+    async fn exchange_unlocked(&self, exchange: &Exchange, writer: Writer) -> Result<Claims> {
         let expects_locks =
             self.last_lock.is_recent() || exchange.updates.iter().any(|one| one.may_be_running);
         if !expects_locks {
@@ -64,7 +93,7 @@ impl Deliveries {
         if !exchange.successors.is_empty() {
             statements.push(dialect.statement(|sql| claim::successors(sql, exchange)));
         }
-        let fan_out = fan_out::within(dialect, exchange);
+        let fan_out = self.fan_out_within(exchange);
         let mut claims = Claims::default();
         (claims.locked, claims.has_fanned_out) = (locked.unwrap_or_default(), fan_out.is_some());
         statements.extend(fan_out.into_iter().flatten());

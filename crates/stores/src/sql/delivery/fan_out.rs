@@ -2,26 +2,20 @@
 //!
 //! `sendoff_outbox_fanned_out` has a *mark* for each message that has its deliveries. A mark has the
 //! message's time too, because a seq can be used again after a restore or `TRUNCATE`.
+//!
+//! A message whose copies do not fit in one transaction is copied subscriber by subscriber. Each delivery but
+//! the last leaves a *partial mark*, whose time is negative: it is the subscriber's tag minus the message's time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use sendoff_core::message::SUBSCRIBER_PREFIX;
 use sendoff_core::store::RetainedMessage;
-use sendoff_core::store::delivery::{Exchange, MessageNames, NewDelivery, Original, Subscribers};
+use sendoff_core::store::delivery::{Exchange, NewDelivery};
 
 use super::dialect::{Dialect, Param, Sql, Statement};
+use super::fan_out_plan::Planned;
 use super::read::MAY_BE_MEMBER;
 use super::{claim, overtaken, write};
-
-/// About how many deliveries one transaction makes. Other writers wait for that transaction.
-pub(super) const ROWS_MAX: usize = 500;
-
-/// A message with its deliveries.
-pub(super) struct Planned<'a> {
-    pub(super) original: &'a Original,
-    pub(super) names: &'a MessageNames,
-    pub(super) deliveries: Vec<NewDelivery<'a>>,
-}
 
 struct NewRow<'a> {
     message: &'a Planned<'a>,
@@ -58,18 +52,36 @@ pub(super) fn outbox(sql: &Sql) -> &'static str {
     }
 }
 
-/// Returns the seq, id, source, topic and key.
+/// Returns the seq, id, source, topic, key and size.
 pub(super) fn names(sql: &Sql, seqs: &[i64]) -> String {
     let seqs = sql.is_in(Param::integers(seqs.iter().copied()));
-    format!("SELECT seq, id, source, topic, `key` FROM {} WHERE seq {seqs}", outbox(sql))
+    format!(
+        "SELECT seq, id, source, topic, `key`, {} FROM {} WHERE seq {seqs}",
+        size(sql),
+        outbox(sql)
+    )
 }
 
-/// Joins the table `v` to those of its messages `o` that have no deliveries yet.
+/// Joins the table `v` to those of its messages `o` that have neither a mark nor a partial mark with the tag `v.tag`.
 fn unseen(sql: &Sql) -> String {
+    // The sum leaves one search of the index, by the seq alone.
     format!(
-        "{} WHERE {}",
+        "{} WHERE (SELECT 1 FROM sendoff_outbox_fanned_out m
+                    WHERE m.seq = o.seq AND m.created_at + 0 IN ({created_at}, v.tag - {created_at}) LIMIT 1) IS NULL",
         sql.join(outbox(sql), "o", "o.seq = v.seq AND o.id = v.id"),
-        is_unseen(sql)
+        created_at = sql.time("o.created_at"),
+    )
+}
+
+/// A negative number that leaves room to subtract any time.
+fn tag(delivery: &NewDelivery<'_>) -> i64 {
+    delivery.subscriber_hash() | (-1 << 60)
+}
+
+/// Whether no subscriber still waits for its copy of a message that some have got.
+pub(super) fn is_complete(message_seq: &str) -> String {
+    format!(
+        "coalesce((SELECT max(m.created_at) FROM sendoff_outbox_fanned_out m WHERE m.seq = {message_seq}), 0) >= 0"
     )
 }
 
@@ -78,34 +90,6 @@ pub(super) fn is_unseen(sql: &Sql) -> String {
         "(SELECT 1 FROM sendoff_outbox_fanned_out m WHERE m.seq = o.seq AND m.created_at = {}) IS NULL",
         sql.time("o.created_at")
     )
-}
-
-/// Pairs each message with its deliveries. `stored` has the names of the messages that came without theirs.
-pub(super) fn plan<'a>(
-    subscribers: &'a Subscribers,
-    messages: &'a [Original],
-    stored: &'a BTreeMap<i64, MessageNames>,
-) -> Vec<Planned<'a>> {
-    let mut seen = BTreeSet::new();
-    let plan = |original: &'a Original| {
-        let names = original.names.as_ref().or(stored.get(&original.seq))?;
-        let deliveries = subscribers.deliveries(names);
-        (!deliveries.is_empty() && seen.insert(original.seq)).then_some(Planned {
-            original,
-            names,
-            deliveries,
-        })
-    };
-    messages.iter().filter_map(plan).collect()
-}
-
-/// The statements for [`Exchange::fan_out`]. `None` if there is none, or if it needs a call of its own.
-pub(super) fn within(dialect: Dialect, exchange: &Exchange) -> Option<Vec<Statement>> {
-    let (request, stored) = (exchange.fan_out.as_ref()?, BTreeMap::new());
-    let planned = plan(&request.subscribers, &request.messages, &stored);
-    let rows = planned.iter().map(|one| one.deliveries.len()).sum();
-    let is_plain = request.messages.iter().all(|one| one.names.is_some() && one.failures.is_none());
-    (is_plain && (1..=ROWS_MAX).contains(&rows)).then(|| statements(dialect, &planned, exchange))
 }
 
 /// Makes the deliveries, and claims those that the exchange's fan-out asks for.
@@ -191,6 +175,7 @@ fn insert(sql: &Sql, rows: &[NewRow<'_>], exchange: &Exchange) -> String {
             "subscribed_at",
             Param::integers(rows.iter().map(|row| row.delivery.subscribed_at.as_microsecond())),
         ),
+        ("tag", Param::integers(rows.iter().map(|row| tag(row.delivery)))),
         ("wanted", Param::integers(rows.iter().map(|row| row.start as i64))),
     ]);
     let (behind, claimed) = (Start::Behind as i64, Start::Claimed as i64);
@@ -311,13 +296,18 @@ pub(super) fn redeliver(
 }
 
 fn mark(sql: &Sql, messages: &[Planned<'_>]) -> String {
+    let tags = messages
+        .iter()
+        .map(|message| if message.is_partial { tag(&message.deliveries[0]) } else { 0 });
     let table = sql.table([
         ("seq", Param::integers(messages.iter().map(|one| one.original.seq))),
         ("id", Param::texts(messages.iter().map(|one| one.names.id.as_str()))),
+        ("tag", Param::integers(tags)),
     ]);
     let created_at = sql.time("o.created_at");
     format!(
-        "INSERT INTO sendoff_outbox_fanned_out (seq, created_at) SELECT o.seq, {created_at} FROM {table} {}",
+        "INSERT INTO sendoff_outbox_fanned_out (seq, created_at)
+         SELECT o.seq, CASE v.tag WHEN 0 THEN {created_at} ELSE v.tag - {created_at} END FROM {table} {}",
         unseen(sql)
     )
 }

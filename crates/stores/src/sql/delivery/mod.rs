@@ -7,6 +7,7 @@ mod claim;
 mod dialect;
 mod exchange;
 mod fan_out;
+mod fan_out_plan;
 mod followers;
 mod history;
 mod location;
@@ -21,8 +22,9 @@ mod schedule;
 mod sweep;
 mod workers;
 mod write;
+mod write_limit;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
@@ -44,6 +46,7 @@ pub(crate) use dialect::{Dialect, Statement};
 use self::dialect::Sql;
 use self::exchange::Writer;
 use self::locked::LastLock;
+use self::write_limit::WriteLimit;
 use super::value::Fields;
 
 pub(crate) const READING: &str = "reading deliveries";
@@ -102,6 +105,7 @@ pub(crate) struct Deliveries {
     swept_to: AtomicI64,
     repaired_to: AtomicI64,
     last_lock: LastLock,
+    limit: WriteLimit,
     lifetimes: Lifetimes,
     claim_check: ClaimCheck,
 }
@@ -121,6 +125,7 @@ impl Deliveries {
             swept_to: 0.into(),
             repaired_to: 0.into(),
             last_lock: LastLock::default(),
+            limit: WriteLimit::new(),
             lifetimes: Lifetimes::default(),
             claim_check: ClaimCheck::default(),
         })
@@ -199,28 +204,7 @@ impl DeliveryStore for Deliveries {
         subscribers: &Subscribers,
         messages: &[Original],
     ) -> Result<BTreeSet<String>> {
-        let unnamed =
-            Vec::from_iter(messages.iter().filter(|one| one.names.is_none()).map(|one| one.seq));
-        let mut stored = BTreeMap::<i64, _>::new();
-        for seqs in unnamed.chunks(2_000) {
-            let rows = self.query(Purpose::Work, |sql| fan_out::names(sql, seqs)).await?;
-            stored.extend(
-                rows.into_iter().map(|mut row| (read::number(&mut row), read::names(&mut row))),
-            );
-        }
-        let planned = fan_out::plan(subscribers, messages, &stored);
-        let widest = planned.iter().map(|one| one.deliveries.len()).max().unwrap_or(1);
-        for messages in planned.chunks(fan_out::ROWS_MAX.div_ceil(widest)) {
-            self.write(
-                Purpose::Durable,
-                fan_out::statements(self.dialect, messages, &Exchange::default()),
-            )
-            .await?;
-        }
-        let takers = BTreeSet::from_iter(
-            planned.iter().flat_map(|one| &one.deliveries).map(|one| one.subscriber),
-        );
-        Ok(takers.into_iter().map(str::to_owned).collect())
+        self.make_deliveries(subscribers, messages).await
     }
 
     async fn heartbeat(

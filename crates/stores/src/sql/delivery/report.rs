@@ -10,7 +10,7 @@ use sendoff_core::store::delivery::{
 };
 
 use super::dialect::{Dialect, Param, Sql, Statement};
-use super::{Deliveries, Purpose};
+use super::{Deliveries, Purpose, fan_out, write_limit};
 
 /// A member, its error, and the update that ends its delivery.
 type Ended<'a> = (&'a BatchMember, Option<String>, Option<&'a Update>);
@@ -28,7 +28,7 @@ pub(super) fn failures(dialect: Dialect, updates: &[Update]) -> Vec<Statement> {
     })
 }
 
-/// Reports the members that have no delivery left. It must run after the updates.
+/// Reports the members that have no delivery left or still to be made. It must run after the updates.
 pub(super) fn successes(dialect: Dialect, updates: &[Update]) -> Vec<Statement> {
     statements(
         dialect,
@@ -40,7 +40,10 @@ pub(super) fn successes(dialect: Dialect, updates: &[Update]) -> Vec<Statement> 
                 "0",
                 "AND f.source = v.source AND f.sent_at = v.sent_at AND f.give_up IS NULL",
             );
-            format!("(SELECT 1 FROM {others} LIMIT 1) IS NULL")
+            format!(
+                "(SELECT 1 FROM {others} LIMIT 1) IS NULL AND {}",
+                fan_out::is_complete("v.message_seq")
+            )
         },
     )
 }
@@ -66,10 +69,15 @@ impl Deliveries {
             return self.apply_reports(&members).await;
         }
 
-        let ended = members.into_iter().map(|(member, error)| (member, error, None));
-        self.write(Purpose::Durable, statements(self.dialect, ended, |_| "true".to_owned()))
-            .await
-            .map(drop)
+        let parts = self
+            .limit
+            .split(&members, |(member, error)| write_limit::of_report(member, error.as_deref()));
+        for part in parts {
+            let ended = part.items.iter().map(|(member, error)| (*member, error.clone(), None));
+            let reports = statements(self.dialect, ended, |_| "true".to_owned());
+            self.limit.adapt(part.weight, self.write(Purpose::Durable, reports).await)?;
+        }
+        Ok(())
     }
 
     /// Each report has its own transaction, so that none holds two barriers' locks.
@@ -125,6 +133,13 @@ fn statements<'a>(
                         Param::integers(
                             part.iter()
                                 .map(|(_, one)| one.map_or(0, |one| one.sent_at.as_microsecond())),
+                        ),
+                    ),
+                    (
+                        "message_seq",
+                        Param::integers(
+                            part.iter()
+                                .map(|(_, update)| update.map_or(0, |update| update.message_seq)),
                         ),
                     ),
                 ]);

@@ -51,14 +51,16 @@ impl<'a> Router<'a> {
         let Row { seq, lane, key, attempts, blocker, waiting, age, content } = row;
         let (is_blocked, mut is_delivered) = (matches!(content, Content::Blocked), false);
         if let Some(subscribers) = &self.subscribers {
-            let names = match &content {
-                Content::Message(message) => Some(MessageNames::from(&**message)),
-                _ => None,
-            };
-            is_delivered = names.as_ref().is_some_and(|names| {
+            let mut original = Original::new(seq, None);
+            if let Content::Message(message) = &content {
+                original.names = Some(MessageNames::from(&**message));
+                original.size = message.size_bytes();
+            }
+
+            is_delivered = original.names.as_ref().is_some_and(|names| {
                 subscribers.copy_for(names).is_some() || subscribers.take_alone(&names.topic)
             });
-            window.offered.push(Original::new(seq, names));
+            window.offered.push(original);
         }
         let (sink, message, obstacle) = match content {
             Content::Message(message) if is_delivered => {
