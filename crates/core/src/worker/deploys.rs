@@ -1,12 +1,16 @@
-//! Searches the quarantine when the set of workers changes. A large quarantine is too costly to search at every check.
+//! Decides when to search the quarantine for what a deploy may have repaired.
+//!
+//! A search takes one bounded step at each of the worker's checks. A small quarantine is therefore done before
+//! the worker relays, and a large one delays nothing.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::revive::{self, Search};
 use super::setup::Setup;
-use super::{revive, undecodable};
+use super::undecodable;
 use crate::error::Result;
 use crate::store::delivery::{DeliveryRow, Subscribers};
 
@@ -15,33 +19,51 @@ const SEARCH_EVERY: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 pub(super) struct DeployWatch {
-    /// The time of the last search, and the workers that were running then.
-    searched: Option<(Instant, BTreeSet<String>)>,
+    search: Option<Search>,
+    /// When the last search ended. `None` until the present one has, so that a failed search begins again.
+    searched_at: Option<Instant>,
+    /// Another search must begin, even if one is under way.
+    is_wanted: bool,
+    /// The live workers at the last check.
+    workers: BTreeSet<String>,
 }
 
 impl DeployWatch {
-    pub(super) async fn check(
+    pub(super) fn want_search(&mut self) {
+        self.is_wanted = true;
+    }
+
+    /// A new search begins only if it `may_begin`.
+    pub(super) async fn step(
         &mut self,
         setup: &Setup,
         registry: &Subscribers,
         mut workers: BTreeSet<String>,
+        may_begin: bool,
     ) -> Result<()> {
+        // Until it stops, an old replica quarantines by its old options. A new replica searches for itself.
         workers.insert(setup.id.to_string());
-        if let Some((searched_at, known)) = &self.searched
-            && *known == workers
-            && searched_at.elapsed() < SEARCH_EVERY
-        {
-            return Ok(());
-        }
+        self.is_wanted |= !self.workers.is_subset(&workers);
+        self.workers = workers;
 
-        // Until it stops, an old replica quarantines by its old options.
+        let is_due =
+            self.is_wanted || self.searched_at.is_none_or(|at| at.elapsed() >= SEARCH_EVERY);
+        if self.search.is_none() && may_begin && is_due {
+            self.search = Some(Search::new(setup));
+            self.searched_at = None;
+            self.is_wanted = false;
+        }
+        let Some(search) = self.search.take() else { return Ok(()) };
+
         let decide = |row: &DeliveryRow| {
-            undecodable::another_try(setup, row, &workers)
+            undecodable::another_try(setup, row, &self.workers)
                 .or_else(|| revive::with_new_options(setup, registry, row))
         };
-        revive::search(setup, &decide).await?;
+        self.search = search.step(setup, &decide).await?;
 
-        self.searched = Some((Instant::now(), workers));
+        if self.search.is_none() {
+            self.searched_at = Some(Instant::now());
+        }
         Ok(())
     }
 }

@@ -1,37 +1,61 @@
-//! Looks at the quarantine again after a deploy. A topic may have found a subscriber, and a subscriber may now let its keys go on.
+//! Requeues the messages that were quarantined in the outbox for lack of a subscriber, and have one now.
 
-use super::revive;
 use super::setup::Setup;
 use crate::error::Result;
-use crate::store::delivery::NO_SUBSCRIBER;
-use crate::store::delivery::{Original, Subscribers};
+use crate::store::delivery::{NO_SUBSCRIBER, Original, Subscribers};
 use crate::store::{MessageFilter, Which};
 
 const PAGE: u32 = 500;
+/// A step ends after this many pages without such a message.
+const EMPTY_PAGES_PER_STEP: u32 = 2;
 
-pub(super) async fn unwanted(setup: &Setup, all: &Subscribers) -> Result<()> {
-    revive::search(setup, &|row| revive::with_new_options(setup, all, row)).await?;
+#[derive(Default)]
+pub(super) struct UnwantedMessages {
+    /// Where the search continues, if one is under way.
+    next_page: Option<MessageFilter>,
+}
 
-    // The filter names no reason, because releases up to 0.1.5 stored these messages as `permanent`.
-    let mut filter = MessageFilter::default();
-    filter.quarantined = true;
-    filter.error = Some(NO_SUBSCRIBER.to_owned());
-    filter.rows_max = PAGE;
+impl UnwantedMessages {
+    pub(super) fn begin_search(&mut self) {
+        // The filter names no reason, because releases up to 0.1.5 stored these messages as `permanent`.
+        let mut filter = MessageFilter::default();
+        filter.quarantined = true;
+        filter.error = Some(NO_SUBSCRIBER.to_owned());
+        filter.rows_max = PAGE;
 
-    let admin = setup.store.outbox_admin();
-    loop {
-        let page = admin.browse(&filter).await?;
-        let taken = Vec::from_iter(
-            page.messages.into_iter().map(|one| one.status).filter(|one| all.has_taker(&one.topic)),
-        );
-        // The fan-out precedes the requeue, because a relay would read newer messages before these.
-        let originals =
-            Vec::from_iter(taken.iter().filter_map(|one| Some(Original::new(one.seq?, None))));
-        setup.deliveries.fan_out(all, &originals).await?;
-        for message in taken {
-            admin.requeue(&Which::Id { id: message.id, source: Some(message.source) }).await?;
+        self.next_page = Some(filter);
+    }
+
+    pub(super) fn is_searching(&self) -> bool {
+        self.next_page.is_some()
+    }
+
+    pub(super) async fn step(&mut self, setup: &Setup, all: &Subscribers) -> Result<()> {
+        let admin = setup.store.outbox_admin();
+        let mut empty_pages = 0;
+
+        while empty_pages < EMPTY_PAGES_PER_STEP
+            && let Some(filter) = &mut self.next_page
+        {
+            let page = admin.browse(filter).await?;
+            let messages = page.messages.into_iter().map(|listed| listed.status);
+            let taken = Vec::from_iter(messages.filter(|message| all.has_taker(&message.topic)));
+            empty_pages += u32::from(taken.is_empty());
+
+            // The fan-out precedes the requeue, because a relay would read newer messages before these.
+            let originals = Vec::from_iter(
+                taken.iter().filter_map(|message| Some(Original::new(message.seq?, None))),
+            );
+            setup.deliveries.fan_out(all, &originals).await?;
+            for message in taken {
+                admin.requeue(&Which::Id { id: message.id, source: Some(message.source) }).await?;
+            }
+
+            match page.next {
+                Some(next) => filter.continue_after(next),
+                None => self.next_page = None,
+            }
         }
-        let Some(next) = page.next else { return Ok(()) };
-        filter.continue_after(next);
+        Ok(())
     }
 }

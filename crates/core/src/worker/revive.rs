@@ -11,7 +11,8 @@ use crate::store::delivery::{
 };
 use crate::store::{FailedAttempt, QuarantineReason};
 
-const PAGE: u32 = 500;
+/// How many quarantined deliveries one step of a search reads.
+const ROWS_PER_STEP: u32 = 1_000;
 /// How many of a key's newest outcomes are searched for a newer update.
 const OUTCOMES_SEARCHED: u32 = 200;
 
@@ -45,21 +46,57 @@ pub(super) fn transition(
     Some(Transition::Revive { latest, unless_overtaken })
 }
 
-/// Offers each quarantined delivery of this worker's subscribers to `decide`, and stores the transitions.
-pub(super) async fn search(
+type Decide<'a> = &'a (dyn Fn(&DeliveryRow) -> Option<Transition> + Sync);
+
+/// A search of the quarantined deliveries of this worker's subscribers.
+pub(super) struct Search {
+    /// The subscribers that are left. The last one is being read.
+    subscribers: Vec<String>,
+    after: i64,
+    selected: SendOrder,
+}
+
+impl Search {
+    pub(super) fn new(setup: &Setup) -> Self {
+        let subscribers = setup.own().topics.into_keys().collect();
+        Self { subscribers, after: 0, selected: SendOrder::default() }
+    }
+
+    /// Offers the next deliveries to `decide`, and returns what is left of the search. A subscriber's transitions
+    /// are stored once all its deliveries are read, because only then is their send order known.
+    pub(super) async fn step(mut self, setup: &Setup, decide: Decide<'_>) -> Result<Option<Self>> {
+        let mut rows_left = ROWS_PER_STEP;
+
+        while let Some(subscriber) = self.subscribers.last() {
+            let page = DeliveryFilter {
+                subscriber: Some(subscriber.clone()),
+                state: Some(DeliveryState::Quarantined),
+                after: self.after,
+                ..DeliveryFilter::first(rows_left)
+            };
+            let rows = setup.deliveries.list(&page).await?;
+            rows_left = rows_left.saturating_sub(rows.len().try_into().unwrap_or(u32::MAX));
+
+            self.after = rows.last().map_or(self.after, |last| last.seq);
+            self.selected.add(own(setup, rows).await?.iter().filter(|row| decide(row).is_some()));
+            if rows_left == 0 {
+                return Ok(Some(self));
+            }
+
+            store_transitions(setup, &mut self.selected, decide).await?;
+            self.subscribers.pop();
+            self.after = 0;
+        }
+        Ok(None)
+    }
+}
+
+async fn store_transitions(
     setup: &Setup,
-    decide: &(dyn Fn(&DeliveryRow) -> Option<Transition> + Sync),
+    selected: &mut SendOrder,
+    decide: Decide<'_>,
 ) -> Result<()> {
     let store = &*setup.deliveries;
-    let mut selected = SendOrder::default();
-    let mut page =
-        DeliveryFilter { state: Some(DeliveryState::Quarantined), ..DeliveryFilter::first(PAGE) };
-    loop {
-        let rows = store.list(&page).await?;
-        let Some(last) = rows.last() else { break };
-        page.after = last.seq;
-        selected.add(own(setup, rows).await?.iter().filter(|row| decide(row).is_some()));
-    }
 
     while let Some(rows) = selected.next_page(store, 0).await? {
         let mut updates = Vec::new();

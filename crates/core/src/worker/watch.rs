@@ -8,10 +8,11 @@ use futures_util::future::OptionFuture;
 use tokio::time::{Instant, sleep};
 
 use super::deploys::DeployWatch;
+use super::register;
+use super::requeue::UnwantedMessages;
 use super::role::Role;
 use super::setup::Setup;
 use super::upgrade::Upgrade;
-use super::{register, requeue};
 use crate::barrier::members::backoffs::BackoffSweep;
 use crate::barrier::members::undelivered::Sweep;
 use crate::error::Result;
@@ -41,6 +42,7 @@ pub(super) struct Watch<'a> {
     members: Sweep,
     backoffs: BackoffSweep,
     deploys: DeployWatch,
+    unwanted: UnwantedMessages,
 }
 
 impl<'a> Watch<'a> {
@@ -56,6 +58,7 @@ impl<'a> Watch<'a> {
             members: Sweep::default(),
             backoffs: BackoffSweep::default(),
             deploys: DeployWatch::default(),
+            unwanted: UnwantedMessages::default(),
         }
     }
 
@@ -105,21 +108,19 @@ impl<'a> Watch<'a> {
         }
         register::guess_relays(setup, &relays, &mut registry).await?;
         let role = Role::among(&relays, setup, &registry);
-        self.requeue_unwanted(role, is_due, &registry).await?;
+        self.search_quarantines(role, is_due, &registry, peers.workers.into_keys().collect())
+            .await?;
         if is_due {
             register::warn_of_other_targets(setup, &relays);
-            let workers = BTreeSet::from_iter(peers.workers.into_keys());
-            self.deploys
-                .check(setup, &registry, workers)
-                .await
-                .unwrap_or_else(|error| setup.store_failed(error));
         }
-        // This follows the requeue, which may have found a subscriber for the members.
         if role != Role::StandingBy {
-            self.members
-                .step(&*setup.deliveries)
-                .await
-                .unwrap_or_else(|error| setup.store_failed(error));
+            // The search may still find a subscriber for the members.
+            if !self.unwanted.is_searching() {
+                self.members
+                    .step(&*setup.deliveries)
+                    .await
+                    .unwrap_or_else(|error| setup.store_failed(error));
+            }
             if is_due && let Err(error) = self.backoffs.step(&*setup.deliveries).await {
                 setup.store_failed(error);
             }
@@ -144,17 +145,25 @@ impl<'a> Watch<'a> {
         self.workers = workers.len().try_into().unwrap_or(u32::MAX);
     }
 
-    async fn requeue_unwanted(
+    async fn search_quarantines(
         &mut self,
         role: Role,
         is_due: bool,
         registry: &Subscribers,
+        workers: BTreeSet<String>,
     ) -> Result<()> {
         let is_new_role = self.role != Some(role);
-        if is_new_role || (is_due && self.owes_requeue) {
-            requeue::unwanted(self.setup, registry).await?;
+        if is_new_role || (is_due && self.owes_requeue && !self.unwanted.is_searching()) {
+            self.deploys.want_search();
+            self.unwanted.begin_search();
             self.owes_requeue = is_new_role;
         }
-        Ok(())
+
+        if let Err(error) =
+            self.deploys.step(self.setup, registry, workers, is_due || is_new_role).await
+        {
+            self.setup.store_failed(error);
+        }
+        self.unwanted.step(self.setup, registry).await
     }
 }
