@@ -7,6 +7,7 @@ mod crashing_receiver;
 mod cron;
 mod feed;
 mod memory;
+mod precedence;
 mod reactor;
 mod relay;
 mod schedules;

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::suspects;
 use crate::message::Message;
 use crate::store::PauseScope;
-use crate::store::delivery::{DeliveryRow, Membership, Want, queue};
+use crate::store::delivery::{DeliveryRow, Membership, Transition, Want, queue};
 
 /// A claimed delivery that has not started within this time is released, so that another worker can take it.
 pub(super) const STARTS_WITHIN: Duration = Duration::from_millis(250);
@@ -178,7 +178,7 @@ impl Buffer {
         &mut self,
         now: Instant,
         returns_all: impl Fn(usize) -> bool,
-    ) -> Vec<DeliveryRow> {
+    ) -> Vec<(DeliveryRow, Transition)> {
         let is_over = |subscriber, at: Option<Instant>| {
             returns_all(subscriber) || at.is_some_and(|at| at <= now)
         };
@@ -196,13 +196,16 @@ impl Buffer {
         }
         let mut rows = Vec::new();
         for Job { row, .. } in first {
-            rows.extend(self.break_line(&row).into_iter().chain([row]));
+            rows.extend(
+                self.break_line(&row).into_iter().map(|behind| (behind, Transition::RETURN)),
+            );
+            rows.push((row, Transition::Interrupt));
         }
         for (number, line) in &mut self.lines {
             if line.behind.front().is_some_and(|(_, at)| is_over(line.subscriber, Some(*at))) {
                 line.more_after = None;
                 self.broken.insert(*number);
-                rows.extend(line.behind.drain(..).map(|(row, _)| row));
+                rows.extend(line.behind.drain(..).map(|(row, _)| (row, Transition::RETURN)));
             }
         }
         rows

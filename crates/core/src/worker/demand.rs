@@ -47,6 +47,16 @@ impl Demand {
         }
     }
 
+    /// Notes that the end of a claim may make another delivery of its line due.
+    pub(super) fn expect_successor(&mut self, subscriber: usize, row: &DeliveryRow) {
+        self.expect(&row.subscriber);
+
+        // Deliveries that were requeued together share their queue.
+        if row.behind > 0 && row.queue_kind() == QueueKind::Retry {
+            self.supplies[subscriber].due.entry(row.queue.clone()).or_insert(row.run_at);
+        }
+    }
+
     pub(super) fn skipped(&mut self, subscriber: usize) {
         self.supplies[subscriber].skipped += 1;
     }
@@ -69,7 +79,18 @@ impl Demand {
 
     /// Returns whether the poll found work that was not expected, and how soon more work is due.
     pub(super) fn polled(&mut self, polled: &Polled, now: Instant) -> (bool, Duration) {
-        self.supplies.iter_mut().for_each(|supply| supply.forget_stored_throttle(polled.began_at));
+        for (subscriber, supply) in self.setup.subscribers.iter().zip(&mut self.supplies) {
+            supply.forget_stored_throttle(polled.began_at);
+
+            if !polled.queues.ready.iter().any(|(queue, ..)| queue == subscriber.name.as_str()) {
+                supply.precedence.backlog_is_empty();
+            }
+            // Claims are rare during an outage, so none must be spent on a queue that has emptied.
+            if supply.has_outage() {
+                supply.due.clear();
+            }
+        }
+
         let earlier = self.polled_heads.take().unwrap_or_default();
         let heads = self.polled_heads.insert(BTreeSet::new());
         let (mut is_news, mut next) = (false, Duration::MAX);
@@ -160,7 +181,7 @@ impl Demand {
             takes_offer |= is_offered(index);
             let mut rows_max =
                 supply.begin_claim(target - buffered + supply.skipped.min(AHEAD_ROWS_MAX), now);
-            let Some((queue, &from)) = supply.due.iter().min_by_key(|(_, at)| **at) else {
+            let Some((queue, from)) = supply.next_queue(one.name.as_str()) else {
                 claims_max.insert(one.name.to_string(), rows_max);
                 continue;
             };
@@ -170,7 +191,6 @@ impl Demand {
                 plan.successors.extend(lines);
             }
             if rows_max > 0 {
-                let queue = queue.clone();
                 supply.due.remove(&queue);
                 plan.wants.push(Want::Ready { queue, from, rows_max });
             }

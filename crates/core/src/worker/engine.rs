@@ -292,10 +292,10 @@ impl Engine {
     }
 
     fn release_unstarted(&mut self, returns_all: impl Fn(usize) -> bool, now: Instant) {
-        for row in
+        for (row, transition) in
             self.buffer.expire(now, |one| returns_all(one) || self.demand.is_throttled(one, now))
         {
-            self.results.add(&row, Transition::RETURN, now);
+            self.results.add(&row, transition, now);
         }
     }
 
@@ -322,7 +322,7 @@ impl Engine {
         }
         let next = self.buffer.advance(row);
         if next.is_none() && row.line.is_some() {
-            self.demand.expect(&row.subscriber);
+            self.demand.expect_successor(subscriber, row);
             if has_ended {
                 self.results.continue_line(subscriber, row, now);
             }
@@ -455,8 +455,10 @@ impl Engine {
             if let Some(subscriber) = self.setup.index_of(&row.subscriber).filter(may_start) {
                 let first = self.buffer.line_up(subscriber, row, now);
                 self.admit(subscriber, first, now);
-            } else {
+            } else if self.buffer.would_overtake(&row) {
                 self.results.add(&row, Transition::RETURN, now);
+            } else {
+                self.results.add(&row, Transition::Interrupt, now);
             }
         }
         Ok(())

@@ -21,6 +21,7 @@ mod idle;
 mod in_process;
 mod members;
 mod poll;
+mod precedence;
 mod register;
 mod relay;
 mod requeue;

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::attempt::AttemptResult;
 use super::buffer::STARTS_WITHIN;
+use super::precedence::Precedence;
 use super::setup::Setup;
 use super::slots::Run;
 use crate::backoff::Backoff;
@@ -31,6 +32,7 @@ pub(super) struct Supply {
     pub(super) position: Timestamp,
     /// How many deliveries since the last claim needed no handler.
     pub(super) skipped: usize,
+    pub(super) precedence: Precedence,
     /// When a handler last ended, and a moving average of the handlers' durations.
     pace: Option<(Instant, Duration)>,
     outage: Option<Outage>,
@@ -55,6 +57,13 @@ impl Supply {
         // Slow handlers finish at a steady rate, so claim ahead for a quarter of them.
         let ending = pace.filter(|(_, took)| *took < STARTS_WITHIN).map_or(0, |_| handlers / 4);
         (handlers * usize::try_from(each).unwrap_or(0)).max(ending)
+    }
+
+    /// The due queue to claim from, and the time of its first delivery.
+    pub(super) fn next_queue(&self, main: &str) -> Option<(String, Timestamp)> {
+        let goes_last = |queue: &str| queue == main && self.precedence.favours_retries();
+        let (queue, from) = self.due.iter().min_by_key(|(queue, at)| (goes_last(queue), **at))?;
+        Some((queue.clone(), *from))
     }
 
     pub(super) fn may_claim(&self, now: Instant) -> bool {
@@ -96,6 +105,8 @@ impl Supply {
         result: &AttemptResult,
         now: Instant,
     ) {
+        self.precedence.handler_ended(run, result, now);
+
         let took = now - run.started_at;
         // The old average is capped, or one long handler would slow down many short ones after it.
         let average =

@@ -60,9 +60,9 @@ pub(crate) enum Transition {
     Park { queue: QueueKind, wait: Duration },
     /// Waits for further updates of the key, without calling the handler.
     Gather { wait: Duration },
-    /// Gives up the claim of a delivery that has not started.
+    /// Gives up the claim of a delivery whose turn has not come.
     Return { wait: Duration },
-    /// Gives up the claim of a delivery whose handler was cancelled, without suspecting the delivery.
+    /// Gives up the claim of a delivery whose handler was cancelled or never started, without suspecting the delivery.
     Interrupt,
     /// Gives up the claim of a delivery whose process died or froze. `None` keeps the stored suspicion.
     Crash { suspicion: Option<u32> },
@@ -196,7 +196,7 @@ impl Transition {
     fn change(self, row: &DeliveryRow) -> Change {
         use DeliveryState::{Parked, Retrying, Waiting};
         use Order::HoldsKey;
-        use QueueKind::{Main, Window};
+        use QueueKind::{Retry, Window};
 
         let to = |state, queue, order| moved(row, state, queue, order);
         let in_place = Release::default();
@@ -210,10 +210,10 @@ impl Transition {
             Self::Waive => Change::Waive,
 
             Self::Retry { failure, wait, order } => {
-                failure.counted(row, Release { wait, ..to(Retrying, Main, order) }).into()
+                failure.counted(row, Release { wait, ..to(Retrying, Retry, order) }).into()
             }
             Self::Postpone { failure, wait, order } => {
-                failure.uncounted(row, Release { wait, ..to(Retrying, Main, order) }).into()
+                failure.uncounted(row, Release { wait, ..to(Retrying, Retry, order) }).into()
             }
             Self::Throttle { failure, wait } => {
                 let (queue, wait) = QueueKind::throttled(failure.attempt.at, wait);
@@ -221,17 +221,19 @@ impl Transition {
                 let release = Release { wait, hastens: true, ..to(Retrying, queue, HoldsKey) };
                 failure.uncounted(row, release).into()
             }
-            Self::Excuse(failure) => failure.uncounted(row, to(Retrying, Main, HoldsKey)).into(),
+            Self::Excuse(failure) => failure.uncounted(row, to(Retrying, Retry, HoldsKey)).into(),
             Self::Reconnect(failure) => {
-                let release = Release { disconnects: Some(1), ..to(Retrying, Main, HoldsKey) };
+                let release = Release { disconnects: Some(1), ..to(Retrying, Retry, HoldsKey) };
                 failure.uncounted(row, release).into()
             }
 
             Self::Park { queue, wait } => Release { wait, ..to(Parked, queue, HoldsKey) }.into(),
             Self::Gather { wait } => Release { wait, ..to(Waiting, Window, HoldsKey) }.into(),
             Self::Return { wait } => Release { wait, ..unclaimed(row) }.into(),
-            Self::Interrupt => Release { suspicion: Some(row.suspicion), ..unclaimed(row) }.into(),
-            Self::Crash { suspicion } => Release { suspicion, ..unclaimed(row) }.into(),
+            Self::Interrupt => {
+                Release { suspicion: Some(row.suspicion), ..interrupted(row) }.into()
+            }
+            Self::Crash { suspicion } => Release { suspicion, ..interrupted(row) }.into(),
 
             Self::Quarantine(quarantine) => quarantine.release(row).into(),
             Self::Withdraw => withdrawn(row).into(),
@@ -276,7 +278,7 @@ impl Transition {
 fn moved(row: &DeliveryRow, state: DeliveryState, kind: QueueKind, order: Order) -> Release {
     Release {
         state: Some(state),
-        queue: Some(Queue { subscriber: &row.subscriber, kind }.to_string()),
+        queue: Some(queue(row, kind)),
         line: order.new_line(row),
         ..Release::default()
     }
@@ -285,7 +287,21 @@ fn moved(row: &DeliveryRow, state: DeliveryState, kind: QueueKind, order: Order)
 /// Keeps the state and line. The delivery leaves a throttle's queue, where any new wait would stop its subscriber.
 fn unclaimed(row: &DeliveryRow) -> Release {
     let was_throttled = matches!(row.queue_kind(), QueueKind::Throttled { .. });
-    Release { queue: was_throttled.then(|| row.subscriber.clone()), ..Release::default() }
+    Release { queue: was_throttled.then(|| queue(row, QueueKind::Retry)), ..Release::default() }
+}
+
+/// Like [`unclaimed`], for a delivery that has had its turn and must not go to the back of the main queue.
+fn interrupted(row: &DeliveryRow) -> Release {
+    match row.queue_kind() {
+        QueueKind::Main => {
+            Release { queue: Some(queue(row, QueueKind::Retry)), ..Release::default() }
+        }
+        _ => unclaimed(row),
+    }
+}
+
+fn queue(row: &DeliveryRow, kind: QueueKind) -> String {
+    Queue { subscriber: &row.subscriber, kind }.to_string()
 }
 
 fn withdrawn(row: &DeliveryRow) -> Release {
@@ -308,7 +324,7 @@ fn requeued(row: &DeliveryRow) -> Release {
         Turn::InLine(_) | Turn::Unordered => None,
     };
 
-    Release { rejoins, queue: Some(row.subscriber.clone()), ..Release::requeue() }
+    Release { rejoins, queue: Some(queue(row, QueueKind::Retry)), ..Release::requeue() }
 }
 
 /// What a new tick or a newer update takes over. Its own attempts start at 1, and it does not wait.

@@ -20,8 +20,10 @@ pub(crate) struct Queue<'a> {
 /// What a queue's deliveries wait for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum QueueKind {
-    /// They wait for a free handler, or for their backoff.
+    /// They wait for their first turn. Workers up to 0.1.5 also put retries here.
     Main,
+    /// They have had a turn, and wait for their backoff or a free handler.
+    Retry,
     /// They wait for further updates of their keys. Once claimed from here, they do not wait again.
     Window,
     /// They wait for the end of an operator's pause, which may have ended already.
@@ -49,6 +51,7 @@ impl QueueKind {
 
     fn parse(text: &str) -> Option<Self> {
         Some(match text.split_once(':') {
+            None if text == "retry" => Self::Retry,
             None if text == "window" => Self::Window,
             Some(("throttle", until)) => Self::Throttled { until_ms: until.parse().ok()? },
             Some(("topics", hash)) => {
@@ -88,6 +91,7 @@ impl fmt::Display for Queue<'_> {
         f.write_str(self.subscriber)?;
         match &self.kind {
             QueueKind::Main => Ok(()),
+            QueueKind::Retry => f.write_str(" retry"),
             QueueKind::Window => f.write_str(" window"),
             QueueKind::Paused(scope) => write!(f, " {}", ParkedFor::Pause(scope.clone()).mark()),
             QueueKind::Throttled { until_ms } => write!(f, " throttle:{until_ms}"),
@@ -149,6 +153,7 @@ mod tests {
     fn stored_names_keep_their_released_form() {
         for (name, kind) in [
             ("billing", QueueKind::Main),
+            ("billing retry", QueueKind::Retry),
             ("billing window", QueueKind::Window),
             ("billing:give-up throttle:1700", QueueKind::Throttled { until_ms: 1_700 }),
             ("billing topics:ffffffffffffffff", QueueKind::OtherVersions { topics_hash: u64::MAX }),

@@ -231,7 +231,8 @@ fn an_interrupted_delivery_leaves_the_queue_of_its_old_throttle() {
     let plain = setup(search());
     for result in [AttemptResult::Cancelled, AttemptResult::Crashed] {
         let queue = |edit: Edit| release(after(&plain, &[edit], &result).change).queue;
-        assert_eq!(queue(|row| row.queue += " throttle:100").unwrap(), "search");
+        assert_eq!(queue(|row| row.queue += " throttle:100").unwrap(), "search retry");
+        assert_eq!(queue(UNCHANGED).unwrap(), "search retry");
         assert_eq!(queue(|row| row.queue += " window"), None);
     }
 }

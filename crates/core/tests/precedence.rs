@@ -1,0 +1,90 @@
+//! A message that is due again goes before its subscriber's backlog, but failures do not starve that backlog.
+
+#![allow(clippy::unwrap_used, reason = "an unexpected error fails the test")]
+
+use std::future::pending;
+
+use sendoff_core::consumer::HandlerError;
+use sendoff_core::store::Which;
+use sendoff_core::worker::Subscriber;
+use tokio::time::{sleep, timeout};
+
+use crate::worker::{SECOND, Shop};
+
+/// The backlog after these messages takes 30 seconds.
+async fn with_backlog(ids: &str) -> Shop {
+    let backlog = Vec::from_iter((0..300).map(|n| format!("new{n}")));
+    Shop::with(&format!("{ids} {}", backlog.join(" "))).await
+}
+
+fn calls(shop: &Shop, prefix: &str) -> usize {
+    shop.calls().matches(prefix).count()
+}
+
+/// The first `failures` calls of the old messages fail after a second.
+fn failing(shop: &Shop, failures: usize, error: fn() -> HandlerError) -> Subscriber {
+    let email = shop.email(move |shop, delivery, _| async move {
+        if delivery.message.id().starts_with("old") && calls(&shop, "old") <= failures {
+            sleep(SECOND).await;
+            return Err(error());
+        }
+
+        sleep(SECOND / 10).await;
+        Ok(())
+    });
+    email.concurrency(1).backoff_first(SECOND / 10).backoff_max(SECOND / 10)
+}
+
+const RETRIES: [fn() -> HandlerError; 3] = [
+    || HandlerError::retry("down"),
+    || HandlerError::retry_after(SECOND / 10),
+    || HandlerError::pause_for(SECOND),
+];
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_goes_before_the_backlog() {
+    for error in RETRIES {
+        let shop = with_backlog("old").await;
+        shop.run(&failing(&shop, 1, error), 5).await;
+        assert_eq!(calls(&shop, "old"), 2, "{}", error());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_requeued_message_goes_before_the_backlog() {
+    let shop = with_backlog("old").await;
+    let email = failing(&shop, 1, || HandlerError::permanent("bad"));
+    shop.run(&email, 2).await;
+
+    shop.store.admin().requeue(&Which::All).await.unwrap();
+    shop.run(&email, 1).await;
+    assert_eq!(calls(&shop, "old"), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stopped_or_killed_handler_runs_again_before_the_backlog() {
+    for is_killed in [false, true] {
+        let shop = with_backlog("old").await;
+        let email = failing(&shop, 1, RETRIES[0]);
+        let worker = shop.worker(&email).stop_timeout(SECOND / 10).build().unwrap();
+        if is_killed {
+            timeout(SECOND / 2, worker.run(pending())).await.unwrap_err();
+        } else {
+            worker.run(sleep(SECOND / 2)).await;
+        }
+        assert_eq!(shop.calls(), "old/1");
+
+        shop.run(&email, 20).await;
+        assert_eq!(calls(&shop, "old"), 2, "killed: {is_killed}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_that_keep_failing_leave_the_backlog_half_of_the_time() {
+    for error in RETRIES {
+        let shop = with_backlog("old1 old2 old3").await;
+        shop.run(&failing(&shop, usize::MAX, error), 40).await;
+        assert!(calls(&shop, "new") >= 150, "{}", shop.calls());
+        assert!(calls(&shop, "old") >= 8, "{}", shop.calls());
+    }
+}
