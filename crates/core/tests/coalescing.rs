@@ -180,17 +180,3 @@ async fn a_requeue_keeps_the_send_order_across_pages() {
         assert_eq!(shop.calls(), format!("{0}/1 a-0/1 {0}/1", ids.join("/1 ")));
     }
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_long_quarantine_is_searched_in_steps() {
-    for (count, expected) in [(999, "0-held/1 new/1"), (1_000, "new/1 0-held/1")] {
-        let ids = Vec::from_iter((0..count).map(|n| n.to_string()));
-        let shop = Shop::with(&format!("{} 0-held", ids.join(" "))).await;
-        shop.run(&shop.email(async |_, _, _| Err(HandlerError::permanent("bad"))), 3).await;
-        let rejected = shop.calls();
-
-        shop.send("new").await;
-        shop.run(&taking(&shop, 0).continue_after_give_up(), 4).await;
-        assert_eq!(shop.calls()[rejected.len()..].trim(), expected);
-    }
-}

@@ -6,6 +6,7 @@ use std::future::pending;
 
 use sendoff_core::consumer::HandlerError;
 use sendoff_core::store::Which;
+use sendoff_core::store::delivery::{Original, Subscribers};
 use sendoff_core::worker::Subscriber;
 use tokio::time::{sleep, timeout};
 
@@ -14,7 +15,13 @@ use crate::worker::{SECOND, Shop};
 /// The backlog after these messages takes 30 seconds.
 async fn with_backlog(ids: &str) -> Shop {
     let backlog = Vec::from_iter((0..300).map(|n| format!("new{n}")));
-    Shop::with(&format!("{ids} {}", backlog.join(" "))).await
+    let shop = Shop::with(&format!("{ids} {}", backlog.join(" "))).await;
+
+    // A relay would make the deliveries lane by lane, and not in this order.
+    let email = Subscribers::one("email", vec!["orders.>".parse().unwrap()]);
+    let originals = Vec::from_iter((1..=303).map(|seq| Original::new(seq, None)));
+    shop.store.deliveries().unwrap().fan_out(&email, &originals).await.unwrap();
+    shop
 }
 
 fn calls(shop: &Shop, prefix: &str) -> usize {
@@ -38,7 +45,7 @@ fn failing(shop: &Shop, failures: usize, error: fn() -> HandlerError) -> Subscri
 const RETRIES: [fn() -> HandlerError; 3] = [
     || HandlerError::retry("down"),
     || HandlerError::retry_after(SECOND / 10),
-    || HandlerError::pause_for(SECOND),
+    || HandlerError::unavailable("rate limit", SECOND),
 ];
 
 #[tokio::test(start_paused = true)]
@@ -46,7 +53,7 @@ async fn a_retry_goes_before_the_backlog() {
     for error in RETRIES {
         let shop = with_backlog("old").await;
         shop.run(&failing(&shop, 1, error), 5).await;
-        assert_eq!(calls(&shop, "old"), 2, "{}", error());
+        assert_eq!(calls(&shop, "old"), 2, "{}", shop.calls());
     }
 }
 
@@ -84,7 +91,9 @@ async fn messages_that_keep_failing_leave_the_backlog_half_of_the_time() {
     for error in RETRIES {
         let shop = with_backlog("old1 old2 old3").await;
         shop.run(&failing(&shop, usize::MAX, error), 40).await;
-        assert!(calls(&shop, "new") >= 150, "{}", shop.calls());
+
+        // The three first attempts and their pauses take seven seconds, and the last turn may be cut short.
+        assert!(calls(&shop, "new") >= 140, "{}", shop.calls());
         assert!(calls(&shop, "old") >= 8, "{}", shop.calls());
     }
 }

@@ -85,7 +85,10 @@ fn assert_drawn<E: Entry>(names: impl IntoIterator<Item: AsRef<str>>) {
 
 #[test]
 fn every_option_of_a_subscriber_is_drawn() {
-    assert_drawn::<Setting>(first_column("docs/how-to/run-handlers.md", "| Of a subscriber |"));
+    assert_drawn::<Setting>(first_column(
+        "docs/reference/worker-options.md",
+        "| TypeScript | Python |",
+    ));
     assert_drawn::<Setting>(methods(&read("crates/core/src/worker/subscriber.rs"), "pub fn "));
 
     let source = read("crates/core/src/worker/handler.rs");

@@ -40,8 +40,8 @@ entries! {
         Every,
         Cron,
         PeriodMax "period_max" "periodMaxMs",
-        NoTransaction "holds_transaction",
-        BatchMax "batch_max",
+        NoTransaction "holds_transaction" "transaction",
+        BatchMax "batch_max" "batchMax",
         Concurrency "concurrency",
         Timeout "timeout" "timeoutMs",
         Isolation "isolation",
@@ -51,7 +51,7 @@ entries! {
         Continue "continue_after_give_up" "continueAfterGiveUp",
         Latest "latest",
         Wait "wait" "waitMs",
-        OnGiveUp "on_give_up" "on_give_up_with_handler",
+        OnGiveUp "on_give_up" "on_give_up_with_handler" "onGiveUp",
     }
 
     /// A property of the whole installation.

@@ -13,7 +13,7 @@ use sendoff_core::barrier::{BATCH_HEADER, BarrierId, Plan};
 use sendoff_core::consumer::HandlerError;
 use sendoff_core::schedule::Schedule;
 use sendoff_core::store::delivery::{
-    DeliveryFilter, DeliveryRow, DeliveryState, Original, SubscriberStatus, Subscribers,
+    DeliveryFilter, DeliveryRow, DeliveryState, HistoryOf, Original, SubscriberStatus, Subscribers,
 };
 use sendoff_core::store::{
     MessageAction, MessageRef, PauseScope, Place, Resend, Retention, Wanted, Which,
@@ -207,8 +207,6 @@ async fn a_message_that_is_retried_in_the_outbox_supersedes_nothing<S: Database>
     let subscriber = Subscribers::one("search", vec!["changed".parse().unwrap()]);
     store.deliveries().unwrap().register(&subscriber, HOUR).await.unwrap();
 
-    // SQLite counts in milliseconds, and the message must be younger than its subscriber.
-    tokio::time::sleep(Duration::from_millis(2)).await;
     let older = Message::builder("shop", "changed").id("a1").key("a").build().unwrap();
     admin.send_all(&[older]).await.unwrap();
     let older = MessageRef::of(&admin.find("a1", None).await.unwrap()[0]).unwrap();
@@ -222,6 +220,33 @@ async fn a_message_that_is_retried_in_the_outbox_supersedes_nothing<S: Database>
 
     search.leave(0, search.failing(|_| None).latest()).await;
     assert_eq!(search.handled(), "a3 a1");
+}
+
+async fn a_clock_that_was_set_back_makes_no_duplicate<S: Database>() {
+    let (database, store) = migrated::<S>().await;
+    let search = Search::with(store, "a1 b1 c1").await;
+    let deliveries = search.store.deliveries().unwrap();
+
+    // Each record seems older than its message. Two of the deliveries were interrupted, so they may have made theirs.
+    for (id, queue, minutes) in
+        [("a1", "search retry", 59_i64), ("b1", "search retry", 61), ("c1", "search", 1)]
+    {
+        let micros = minutes * 60_000_000;
+        database
+            .run(&format!(
+                "INSERT INTO sendoff_inbox (consumer, source, id) VALUES ('search', 'shop', '{id}')"
+            ))
+            .await;
+        database.run(&format!("UPDATE sendoff_outbox_delivery SET queue = '{queue}', sent_at = sent_at + {micros} WHERE id = '{id}'")).await;
+    }
+    search.leave(0, search.failing(|_| None)).await;
+
+    for (id, outcome) in [("a1", "handled"), ("b1", "duplicate"), ("c1", "duplicate")] {
+        assert_eq!(
+            deliveries.history(HistoryOf::Id(id), i64::MAX, 1).await.unwrap()[0].outcome,
+            outcome
+        );
+    }
 }
 
 async fn an_update_inherits_backoff_and_age<S: Database>() {
@@ -360,6 +385,7 @@ on_each_database!(
     a_first_subscriber_gets_no_overtaken_update,
     a_message_that_is_retried_in_the_outbox_supersedes_nothing,
     an_update_that_was_paused_before_its_subscriber_runs_after_no_newer_one,
+    a_clock_that_was_set_back_makes_no_duplicate,
     an_update_inherits_backoff_and_age,
     a_schedule_keeps_its_crashes_and_results,
     an_invalid_row_stops_only_itself

@@ -19,7 +19,10 @@ impl DeliveryTables {
     }
 
     pub(super) fn is_repeat(&self, row: &DeliveryRow, admitted_at: Timestamp) -> bool {
-        admitted_at < row.sent_at
+        let has_had_turn = row.queue != row.subscriber;
+        let margin = if has_had_turn { DeliveryRow::CLOCK_ERROR } else { Duration::ZERO };
+
+        later(admitted_at, margin) < row.sent_at
             || self.outcomes.values().any(|one| {
                 (&one.subscriber, &one.names.source, &one.names.id)
                     == (&row.subscriber, &row.names.source, &row.names.id)
@@ -87,7 +90,7 @@ impl DeliveryTables {
         let line = new.line;
 
         let predates_subscriber =
-            message.plain.due_at.is_none() && message.due_since() <= new.subscribed_at;
+            message.plain.due_at.is_none() && message.due_since() < new.subscribed_at;
         let is_belated = predates_subscriber || message.quarantine.is_some();
         let last = self.line(line, 0).next_back();
         let follows_newer = last.is_some_and(|last| {

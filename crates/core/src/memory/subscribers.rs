@@ -115,7 +115,12 @@ impl SubscriberAdmin for MemoryDeliveries {
 
                 state.deliveries.append(
                     &row,
-                    NewDelivery { subscriber, line, prefix_bytes: 0 },
+                    NewDelivery {
+                        subscriber,
+                        line,
+                        prefix_bytes: 0,
+                        subscribed_at: Timestamp::UNIX_EPOCH,
+                    },
                     None,
                     now,
                 );

@@ -167,3 +167,55 @@ async fn has_handled(
             && is_newer(ended)
     }))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::backend::Store;
+    use crate::memory::MemoryStore;
+    use crate::message::Message;
+    use crate::store::delivery::Original;
+    use crate::worker::Subscriber;
+
+    #[tokio::test]
+    async fn a_step_reads_a_bounded_number_of_the_workers_own_deliveries() {
+        for (count, expected_steps) in [(999, 1), (1_000, 2)] {
+            let memory = Arc::new(MemoryStore::new());
+            let store = Store::new(memory.clone()).with_deliveries(memory.deliveries());
+            let email =
+                Subscriber::without_transaction("email", [">"], async |_, _| Ok(())).unwrap();
+            let setup = Setup { subscribers: vec![email], ..Setup::new(&store).unwrap() };
+
+            let messages =
+                Vec::from_iter((0..count).map(|_| Message::builder("shop", "t").build().unwrap()));
+            store.admin().migrate().await.unwrap();
+            store.admin().send_all(&messages).await.unwrap();
+
+            let mut registry = setup.own();
+            registry.add("billing", ">");
+            let originals = Vec::from_iter((1..=count).map(|seq| Original::new(seq, None)));
+            setup.deliveries.fan_out(&registry, &originals).await.unwrap();
+
+            let all = DeliveryFilter::first(2_000);
+            let rows = setup.deliveries.list(&all).await.unwrap();
+            let quarantines = Vec::from_iter(rows.iter().map(|row| Transition::Withdraw.of(row)));
+            setup.deliveries.update(&quarantines).await.unwrap();
+
+            let mut steps = 1;
+            let mut search = Search::new(&setup);
+            while let Some(rest) =
+                search.step(&setup, &|_| Some(Transition::Requeue)).await.unwrap()
+            {
+                search = rest;
+                steps += 1;
+            }
+
+            assert_eq!(steps, expected_steps);
+            for row in setup.deliveries.list(&all).await.unwrap() {
+                assert_eq!(row.state == DeliveryState::Waiting, row.subscriber == "email");
+            }
+        }
+    }
+}

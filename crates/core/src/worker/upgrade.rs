@@ -223,11 +223,8 @@ async fn fan_out(
         let (page, mut originals) = (setup.store.outbox_admin().browse(&filter).await?, Vec::new());
         for message in page.messages.iter().filter(|one| is_next(one)) {
             let Some(seq) = message.status.seq else { continue };
-            originals.push(Original {
-                seq,
-                names: None,
-                failures: failures(setup, seq, message).await?,
-            });
+            let failures = failures(setup, seq, message).await?;
+            originals.push(Original { failures, ..Original::new(seq, None) });
         }
         setup.deliveries.fan_out(all, &originals).await?;
         let Some(next) = page.next else { return Ok(()) };

@@ -186,6 +186,11 @@ pub struct DeliveryRow {
 }
 
 impl DeliveryRow {
+    /// How far the clock may have been set back between a send and its handler. Once a delivery has had a turn, an
+    /// inbox record can be its own even if that record seems this much older than the message.
+    #[doc(hidden)]
+    pub const CLOCK_ERROR: Duration = Duration::from_secs(3_600);
+
     /// The subscriber as its application names it, also for a give-up delivery.
     pub(crate) fn owner(&self) -> &str {
         GiveUp::owner(&self.subscriber)

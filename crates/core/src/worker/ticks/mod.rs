@@ -19,7 +19,7 @@ use super::setup::Setup;
 use crate::error::{ErrorKind, Result};
 use crate::relay::local_worker::Arrival;
 use crate::schedule::Tick;
-use crate::store::delivery::{DeliveryRow, Line, ScheduleStore};
+use crate::store::delivery::{DeliveryRow, Line, ScheduleStore, Transition};
 use crate::time::between;
 
 /// One query reads all schedules this often, in case a clock has jumped.
@@ -117,6 +117,10 @@ impl<'a> Ticker<'a> {
         fastrand::shuffle(&mut states);
         for state in states {
             let Some(timer) = self.timers.get_mut(state.row.name.as_str()) else { continue };
+            if let Some(tick) = rules::delayed_after_commit(&state) {
+                self.setup.deliveries.update(&[Transition::Hasten.of(tick)]).await?;
+            }
+
             let plan = timer.position.plan(&state, self.setup.makes_ticks)?;
             if let Some(change) = plan.change {
                 match self.store.change_schedule(&change).await {

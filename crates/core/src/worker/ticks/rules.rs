@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::error::Result;
 use crate::schedule::{Schedule, Tick, just_before};
 use crate::store::delivery::{
-    Line, NewTick, ScheduleChange, ScheduleRow, ScheduleState, Stage, Wait,
+    DeliveryRow, Line, NewTick, ScheduleChange, ScheduleRow, ScheduleState, Stage, Wait,
 };
 use crate::time::{Timestamp, between};
 use crate::worker::suspects;
@@ -161,6 +161,14 @@ pub(super) fn is_busy(ScheduleState { now, row, pending, .. }: &ScheduleState) -
     is_held || is_older || is_finished
 }
 
+/// A tick that has committed, but must wait for the claim that ends it. Its wait would delay the next tick.
+pub(super) fn delayed_after_commit(state: &ScheduleState) -> Option<&DeliveryRow> {
+    state.pending.as_ref().filter(|tick| {
+        let is_queued = matches!(tick.stage(), Stage::Queued(Wait::Handler | Wait::Backoff(_)));
+        is_queued && tick.is_applied && tick.run_at > state.now
+    })
+}
+
 /// Moves the row to a new tick, which takes over the period of a pending one. The schedule must not be busy.
 pub(super) fn advance(
     row: &mut ScheduleRow,
@@ -195,7 +203,7 @@ pub(super) fn change(row: ScheduleRow, tick: Option<NewTick>) -> ScheduleChange 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::delivery::{DeliveryRow, DeliveryState};
+    use crate::store::delivery::DeliveryState;
 
     const TWO_HOURS: Option<Duration> = Some(Duration::from_secs(7_200));
 
@@ -249,6 +257,27 @@ mod tests {
 
         let older_id = Tick::new(minute(0), minute(-60)).id("report");
         assert!(replacement_after(|tick| tick.names.id = older_id).is_none());
+    }
+
+    #[test]
+    fn a_committed_tick_waits_only_for_its_worker_or_its_throttle() {
+        let is_hastened = |edit: fn(&mut DeliveryRow)| {
+            let mut state = waiting_tick(0, 60);
+            let tick = state.pending.as_mut().unwrap();
+            tick.state = DeliveryState::Retrying;
+            tick.is_applied = true;
+            tick.run_at = minute(331);
+
+            edit(tick);
+            delayed_after_commit(&state).is_some()
+        };
+
+        assert!(is_hastened(|_| {}));
+        assert!(is_hastened(|tick| tick.state = DeliveryState::Waiting));
+        assert!(!is_hastened(|tick| tick.is_applied = false));
+        assert!(!is_hastened(|tick| tick.run_at = minute(330)));
+        assert!(!is_hastened(|tick| tick.claim = Some(1)));
+        assert!(!is_hastened(|tick| tick.queue = "report throttle:1".to_owned()));
     }
 
     #[test]

@@ -44,7 +44,7 @@ pub(super) fn by_line(sql: &Sql, line: i64, rows: &str) -> String {
 /// The value of `overtaken` for a new delivery of the message `o`, at the end of the line `v.line`.
 pub(super) fn of_new(sql: &Sql, sent_at: &str) -> String {
     let is_belated = format!(
-        "o.quarantined_at IS NOT NULL OR (o.due_at IS NULL AND {} <= v.subscribed_at)",
+        "o.quarantined_at IS NOT NULL OR (o.due_at IS NULL AND {} < v.subscribed_at)",
         sql.time("o.created_at")
     );
     let is_newer = format!("CASE WHEN l.message_seq > o.seq AND l.sent_at >= {sent_at} THEN 1 END");

@@ -88,10 +88,12 @@ pub(super) fn in_inbox(delivery: &str) -> String {
 pub(super) fn claimed(sql: &Sql, claim: i64) -> String {
     // The inbox's record is another message's if it is older than this one, or if a delivery ended with it.
     let is_repeat = format!(
-        "{at} < d.sent_at OR (SELECT 1 FROM {} AND e.source = d.source AND coalesce(e.subscriber, '') = d.subscriber
+        "{at} + CASE WHEN d.queue = d.subscriber THEN 0 ELSE {clock_error} END < d.sent_at
+         OR (SELECT 1 FROM {} AND e.source = d.source AND coalesce(e.subscriber, '') = d.subscriber
              AND e.outcome = 'handled' AND e.ended_at >= {at} LIMIT 1) = 1",
         sql.outcomes_of("d.id"),
         at = sql.time("i.handled_at"),
+        clock_error = DeliveryRow::CLOCK_ERROR.as_micros(),
     );
     let is_repeat = format!(
         "(SELECT CASE WHEN {is_repeat} THEN 1 ELSE 0 END FROM sendoff_inbox i
