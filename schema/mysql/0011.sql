@@ -20,6 +20,26 @@ EXECUTE sendoff_statement;
 DEALLOCATE PREPARE sendoff_statement;
 -- end of statement
 SET @sendoff_sql = IF(EXISTS (SELECT 1 FROM information_schema.columns
+    WHERE table_schema = DATABASE() AND table_name = 'sendoff_outbox_subscriber' AND column_name = 'added_at'),
+    'DO 0', 'ALTER TABLE sendoff_outbox_subscriber ADD COLUMN added_at BIGINT');
+-- end of statement
+PREPARE sendoff_statement FROM @sendoff_sql;
+-- end of statement
+EXECUTE sendoff_statement;
+-- end of statement
+DEALLOCATE PREPARE sendoff_statement;
+-- end of statement
+SET @sendoff_sql = IF(EXISTS (SELECT 1 FROM information_schema.columns
+    WHERE table_schema = DATABASE() AND table_name = 'sendoff_outbox_outcome' AND column_name = 'message_seq'),
+    'DO 0', 'ALTER TABLE sendoff_outbox_outcome ADD COLUMN message_seq BIGINT');
+-- end of statement
+PREPARE sendoff_statement FROM @sendoff_sql;
+-- end of statement
+EXECUTE sendoff_statement;
+-- end of statement
+DEALLOCATE PREPARE sendoff_statement;
+-- end of statement
+SET @sendoff_sql = IF(EXISTS (SELECT 1 FROM information_schema.columns
     WHERE table_schema = DATABASE() AND table_name = 'sendoff_barrier_member' AND column_name = 'last_failure'),
     'DO 0', 'ALTER TABLE sendoff_barrier_member ADD COLUMN last_failure BLOB');
 -- end of statement
@@ -29,7 +49,7 @@ EXECUTE sendoff_statement;
 -- end of statement
 DEALLOCATE PREPARE sendoff_statement;
 -- end of statement
-INSERT INTO sendoff_schema_version VALUES (11, x'32306365336364636335303463373036', IF(EXISTS (SELECT 1 FROM information_schema.statistics
+INSERT INTO sendoff_schema_version VALUES (11, x'65363264366137313339383662303666', IF(EXISTS (SELECT 1 FROM information_schema.statistics
     WHERE table_schema = DATABASE() AND table_name = 'sendoff_outbox'
       AND index_name = 'sendoff_unique_id'), 4, 1), TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)))
          ON DUPLICATE KEY UPDATE usable_from = IF(EXISTS (SELECT 1 FROM information_schema.statistics

@@ -22,9 +22,12 @@ PERFORM set_config('lock_timeout', '500ms', true);
 
 DECLARE caller_strings text := current_setting('standard_conforming_strings'); BEGIN
 SET LOCAL standard_conforming_strings = on;
+-- The tables are locked in the order in which running workers read them.
+ALTER TABLE sendoff.outbox_subscriber ADD COLUMN IF NOT EXISTS added_at bigint;
+
 -- first_seq: the seq that a delivery had before it was moved to the end of its line.
 -- inherited_failures, inherited_since: the failed attempts and the oldest send time of the deliveries that it superseded.
--- overtaken: 1 if a newer delivery of its key went ahead while it was quarantined.
+-- overtaken: 1 if a newer delivery of its key went ahead, and 0 if a worker must still check that.
 ALTER TABLE sendoff.outbox_delivery
     ADD COLUMN IF NOT EXISTS first_seq bigint,
     ADD COLUMN IF NOT EXISTS inherited_failures bigint,
@@ -37,6 +40,9 @@ ALTER TABLE sendoff.outbox_schedule
     ADD COLUMN IF NOT EXISTS failed_at bigint,
     ADD COLUMN IF NOT EXISTS gave_up_at bigint,
     ADD COLUMN IF NOT EXISTS last_error text;
+
+-- A message that is older than its subscriber's topic may have been overtaken. The outcomes of its key show whether it was.
+ALTER TABLE sendoff.outbox_outcome ADD COLUMN IF NOT EXISTS message_seq bigint;
 
 -- The latest failure of a member's message that may run again, whether or not the barrier counts it.
 ALTER TABLE sendoff.barrier_member ADD COLUMN IF NOT EXISTS last_failure text;
@@ -249,7 +255,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
 END $$;
 PERFORM set_config('standard_conforming_strings', caller_strings, true);
 END;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (15, 'bfffce642a136bc021d3f548eb56f0f0', 2);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (15, '5a884ab0c7ab1756b01bf19bd44b3c3c', 2);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN

@@ -17,7 +17,11 @@ ALTER TABLE sendoff_outbox_delivery ADD COLUMN overtaken INTEGER;
 -- end of statement
 ALTER TABLE sendoff_barrier_member ADD COLUMN last_failure TEXT;
 -- end of statement
-INSERT OR IGNORE INTO sendoff_schema_version (version, applied_at, checksum) VALUES (11, CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000, '65e4ab8d166c1949');
+ALTER TABLE sendoff_outbox_subscriber ADD COLUMN added_at INTEGER;
+-- end of statement
+ALTER TABLE sendoff_outbox_outcome ADD COLUMN message_seq INTEGER;
+-- end of statement
+INSERT OR IGNORE INTO sendoff_schema_version (version, applied_at, checksum) VALUES (11, CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000, 'add558870ebdd4c1');
 -- end of statement
 UPDATE sendoff_schema_version SET usable_from = 2 WHERE version = 11;
 -- end of statement

@@ -285,6 +285,7 @@ CREATE TABLE sendoff_outbox_outcome (
     key varbinary(1025),
     worker varbinary(256),
     failures longblob,
+    message_seq bigint,
     PRIMARY KEY (seq),
     INDEX by_id (id),
     INDEX by_key (key),
@@ -316,6 +317,7 @@ CREATE TABLE sendoff_outbox_subscriber (
     name varbinary(64) NOT NULL,
     topic varbinary(255) NOT NULL,
     seen_at bigint NOT NULL,
+    added_at bigint,
     PRIMARY KEY (name, topic)
 );
 

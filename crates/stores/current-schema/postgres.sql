@@ -340,6 +340,7 @@ CREATE TABLE sendoff.outbox_outcome (
     key text COLLATE "C",
     worker text COLLATE "C",
     failures text,
+    message_seq bigint,
     CONSTRAINT outbox_outcome_pkey PRIMARY KEY (seq)
 ) WITH (vacuum_truncate=false);
 CREATE INDEX outbox_outcome_id ON sendoff.outbox_outcome USING btree (id, seq);
@@ -371,6 +372,7 @@ CREATE TABLE sendoff.outbox_subscriber (
     name text COLLATE "C" NOT NULL,
     topic text COLLATE "C" NOT NULL,
     seen_at bigint NOT NULL,
+    added_at bigint,
     CONSTRAINT outbox_subscriber_pkey PRIMARY KEY (name, topic)
 );
 

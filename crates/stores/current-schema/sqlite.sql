@@ -342,7 +342,7 @@ CREATE TABLE sendoff_outbox_outcome (
     key        TEXT,
     worker     TEXT,
     failures   TEXT
-);
+, message_seq INTEGER);
 CREATE INDEX sendoff_outbox_outcome_id ON sendoff_outbox_outcome (id);
 CREATE INDEX sendoff_outbox_outcome_key ON sendoff_outbox_outcome (key) WHERE key IS NOT NULL;
 CREATE INDEX sendoff_outbox_outcome_subscriber ON sendoff_outbox_outcome (subscriber);
@@ -367,7 +367,7 @@ CREATE TABLE sendoff_outbox_schedule (
 CREATE TABLE sendoff_outbox_subscriber (
     name    TEXT NOT NULL,
     topic   TEXT NOT NULL,
-    seen_at INTEGER NOT NULL,
+    seen_at INTEGER NOT NULL, added_at INTEGER,
     PRIMARY KEY (name, topic)
 ) WITHOUT ROWID;
 

@@ -6,12 +6,12 @@ use sendoff_core::barrier::{self, BATCH_HEADER, BarrierId, Outcome, Page, Plan, 
 use sendoff_core::lane::{LANES_DEFAULT, Lane};
 use sendoff_core::message::MessageBuilder;
 use sendoff_core::store::delivery::{
-    BatchAction, BatchCommand, Change, DeliveryState, MemberResult, Original, Update,
+    BatchAction, BatchCommand, Change, DeliveryState, MemberResult, Original, Update, Want,
 };
 use sendoff_core::store::{
     self, Content, FetchRequest, LaneCursor, MessageAction, MessageRef, PublishResult, RelayId,
 };
-use sendoff_core::time::Clock;
+use sendoff_core::time::{Clock, Timestamp};
 use sendoff_core::{Message, Result};
 
 use super::fixture::{Client, HOUR, Subject, ids, message, ready, release, start, subscribers};
@@ -117,7 +117,11 @@ impl Client {
     }
 
     pub(super) async fn complete_all(&self) -> Result<Vec<String>> {
-        let rows = self.want(ready(5_000)).await?;
+        let queue = "billing retry".to_owned();
+        let mut rows =
+            self.want(Want::Ready { queue, from: Timestamp::UNIX_EPOCH, rows_max: 5_000 }).await?;
+        rows.extend(self.want(ready(5_000)).await?);
+
         self.claim(&Vec::from_iter(rows.iter().map(|row| (row, Change::Complete)))).await?;
         self.relay().await
     }

@@ -10,12 +10,35 @@ use std::collections::BTreeSet;
 
 use sendoff_core::message::SUBSCRIBER_PREFIX;
 use sendoff_core::store::RetainedMessage;
-use sendoff_core::store::delivery::{Exchange, NewDelivery};
+use sendoff_core::store::delivery::{Exchange, MessageNames, NewDelivery, Original};
 
 use super::dialect::{Dialect, Param, Sql, Statement};
-use super::fan_out_plan::Planned;
 use super::read::MAY_BE_MEMBER;
-use super::{claim, overtaken, write};
+use super::{claim, overtaken, write, write_limit};
+
+/// A message with deliveries that are made together.
+pub(super) struct Planned<'a> {
+    pub(super) original: &'a Original,
+    pub(super) names: &'a MessageNames,
+    pub(super) deliveries: Vec<NewDelivery<'a>>,
+    /// It has one of the message's deliveries, and more follow.
+    pub(super) is_partial: bool,
+    pub(super) size: usize,
+}
+
+impl Planned<'_> {
+    pub(super) fn weight(&self) -> usize {
+        write_limit::of_copy(self.size).saturating_mul(self.deliveries.len())
+    }
+
+    pub(super) fn by_subscriber(&self) -> impl Iterator<Item = Self> {
+        self.deliveries.iter().enumerate().map(|(index, delivery)| Self {
+            deliveries: vec![*delivery],
+            is_partial: index + 1 < self.deliveries.len(),
+            ..*self
+        })
+    }
+}
 
 struct NewRow<'a> {
     message: &'a Planned<'a>,

@@ -3,39 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sendoff_core::Result;
-use sendoff_core::store::delivery::{Exchange, MessageNames, NewDelivery, Original, Subscribers};
+use sendoff_core::store::delivery::{Exchange, MessageNames, Original, Subscribers};
 
 use super::dialect::Statement;
+use super::fan_out::Planned;
 use super::{Deliveries, Purpose, fan_out, read, write_limit};
 
 const NAMES_AT_ONCE: usize = 2_000;
 
 /// The names and sizes of messages, by seq.
 type Stored = BTreeMap<i64, (MessageNames, usize)>;
-
-/// A message with deliveries that are made together.
-pub(super) struct Planned<'a> {
-    pub(super) original: &'a Original,
-    pub(super) names: &'a MessageNames,
-    pub(super) deliveries: Vec<NewDelivery<'a>>,
-    /// It has one of the message's deliveries, and more follow.
-    pub(super) is_partial: bool,
-    size: usize,
-}
-
-impl Planned<'_> {
-    fn weight(&self) -> usize {
-        write_limit::of_copy(self.size).saturating_mul(self.deliveries.len())
-    }
-
-    fn by_subscriber(&self) -> impl Iterator<Item = Self> {
-        self.deliveries.iter().enumerate().map(|(index, delivery)| Self {
-            deliveries: vec![*delivery],
-            is_partial: index + 1 < self.deliveries.len(),
-            ..*self
-        })
-    }
-}
 
 impl Deliveries {
     /// Returns the subscribers of the deliveries.

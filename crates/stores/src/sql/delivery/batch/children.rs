@@ -12,8 +12,9 @@ fn of_parent(sql: &Sql, value: &str) -> String {
 
 /// The children `c` that expire within this time. No index leads from a parent to its children.
 fn expiring(sql: &Sql, within: Duration) -> String {
+    // Without the order, PostgreSQL may read every barrier through the index of ids.
     format!(
-        "(SELECT b.no, b.id, b.parent_id, b.expires_at FROM {} AND b.parent_id IS NOT NULL {}) c",
+        "(SELECT b.no, b.id, b.parent_id, b.expires_at FROM {} AND b.parent_id IS NOT NULL ORDER BY b.expires_at {}) c",
         by_expiry(sql, within),
         sql.fence()
     )
