@@ -113,14 +113,19 @@ fn came_back_together(facts: &Facts<'_>, earlier: &Call, later: &Call) -> bool {
             && facts.calls(job).iter().all(|call| call.conduct != Conduct::CannotDecode)
     };
     let was_withdrawn = facts.acted(&[Command::Quarantine], &later.job, &EVER);
-    let is_member = |call: &Call| call.batch.is_some();
+
+    // An acknowledgement can end a membership after the quarantine, so the call before the requeue decides.
+    let was_member = |call: &Call| {
+        let before = facts.calls(&call.job).iter().rfind(|other| other.span.start < since.start);
+        before.map_or(call.batch.is_some(), |other| other.batch.is_some())
+    };
     let mut versions =
         facts.scenario.versions_of(&later.job.subscriber).map(Definition::continues_after_give_up);
     let first_continues = versions.next();
 
     // A quarantined message that holds its key stays ahead of one that has left it.
     overlap(&since, &(earlier.span.start..earlier.span.start))
-        && is_member(earlier) == is_member(later)
+        && was_member(earlier) == was_member(later)
         && !was_withdrawn
         && versions.all(|continues| Some(continues) == first_continues)
         && facts.always_takes(&later.job.subscriber, &later.topic)
