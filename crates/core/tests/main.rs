@@ -6,6 +6,7 @@ mod consumer;
 mod crashing_receiver;
 mod cron;
 mod feed;
+mod idle;
 mod memory;
 mod precedence;
 mod reactor;

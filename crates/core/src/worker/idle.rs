@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::backend::Store;
 use crate::error::Result;
-use crate::store::delivery::{BatchAction, DeliveryFilter};
+use crate::store::delivery::{BatchAction, DeliveryFilter, DeliveryRow, Stage, Wait};
 
 const ROWS_MAX: u32 = 10_000;
 
@@ -37,6 +37,14 @@ pub async fn has_work(store: &Store, subscribers: &[String]) -> Result<bool> {
     if can_start {
         return Ok(true);
     }
+
+    // A new member of a cancelled batch is put off for a moment, until the batch lists it.
+    let awaits_list = |row: &DeliveryRow| {
+        row.member.is_some()
+            && row.ahead.is_none()
+            && row.stage() == Stage::Queued(Wait::Handler)
+            && !is_throttled(&row.subscriber)
+    };
     let rows = deliveries.list(&DeliveryFilter::first(ROWS_MAX)).await?;
-    Ok(rows.iter().any(|row| row.claim.is_some() && is_own(row.owner())))
+    Ok(rows.iter().any(|row| is_own(row.owner()) && (row.claim.is_some() || awaits_list(row))))
 }
