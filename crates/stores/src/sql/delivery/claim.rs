@@ -24,11 +24,11 @@ pub(super) fn want(dialect: Dialect, exchange: &Exchange, want: &Want) -> Result
             let worker = sql.text(exchange.worker.as_str());
             let share = sql.count(exchange.bytes_max.max(1));
 
-            let claimed_bytes = format!("(SELECT coalesce(sum(a.size), 0) FROM {} WHERE a.claim = {claim})", sql.deliveries("a", "claim"));
+            let has_room = has_room(sql, exchange);
             let seqs = format!(
                 "SELECT seq FROM (SELECT seq, size, sum(size) OVER w - size AS bytes, sum(stops) OVER w AS stops
                    FROM ({}) c WINDOW w AS (ORDER BY place, seq ROWS UNBOUNDED PRECEDING)) c
-                  WHERE bytes < {share} AND stops = 0 AND (size < {share} OR {claimed_bytes} < {CLAIMED_BYTES_MAX})",
+                  WHERE bytes < {share} AND stops = 0 AND (size < {share} OR {has_room})",
                 candidates(sql),
             );
             sql.update(&seqs, &format!("claim = {claim}, worker = {worker}, ready_at = NULL"))
@@ -36,9 +36,13 @@ pub(super) fn want(dialect: Dialect, exchange: &Exchange, want: &Want) -> Result
     };
     match want {
         Want::Ready { queue, from, rows_max } => Ok(statement(&|sql| {
+            // InnoDB reads the whole body of each row that it locks, so a full exchange must lock no more.
+            let may_lock =
+                if dialect == Dialect::MySql { has_room(sql, exchange) } else { "true".to_owned() };
+
             format!(
                 "SELECT seq, size, ready_at AS place, 0 AS stops FROM {}
-                  WHERE queue = {} AND ready_at >= {} AND ready_at <= {} ORDER BY ready_at, seq LIMIT {} {}",
+                  WHERE {may_lock} AND queue = {} AND ready_at >= {} AND ready_at <= {} ORDER BY ready_at, seq LIMIT {} {}",
                 sql.deliveries("f", "ready"),
                 sql.text(queue.as_str()),
                 sql.integer(from.as_microsecond()),
@@ -65,6 +69,15 @@ pub(super) fn want(dialect: Dialect, exchange: &Exchange, want: &Want) -> Result
         })),
         _ => Err(unsupported()),
     }
+}
+
+/// Whether the exchange's claims so far are below [`CLAIMED_BYTES_MAX`].
+fn has_room(sql: &Sql, exchange: &Exchange) -> String {
+    format!(
+        "(SELECT coalesce(sum(a.size), 0) FROM {} WHERE a.claim = {}) < {CLAIMED_BYTES_MAX}",
+        sql.deliveries("a", "claim"),
+        sql.integer(exchange.claim),
+    )
 }
 
 /// Claims the first delivery of each of [`Exchange::successors`], or else makes that delivery ready.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use sendoff_core::store::delivery::{Claims, Exchange, Update};
 use sendoff_core::{ErrorKind, Result};
 
-use super::dialect::{Dialect, Param, Statement};
+use super::dialect::{Dialect, Statement};
 use super::{
     Deliveries, Purpose, claim, locked, overtaken, queues, read, report, row, schedule, write,
     write_limit,
@@ -84,8 +84,7 @@ impl Deliveries {
         // After a search, a lock is most likely another worker's search, which is worth waiting for.
         if locked.is_none() && !exchange.updates.is_empty() {
             statements.extend(locked::fail_if_locked(dialect, |sql| {
-                let seqs = Param::integers(exchange.updates.iter().map(|one| one.seq));
-                format!("{} WHERE d.seq {}", sql.deliveries("d", "seq"), sql.is_in(seqs))
+                write::table_of(sql, exchange.updates.iter())
             }));
         }
         let groups = add_updates(&mut statements, dialect, exchange, writer)?;

@@ -1,10 +1,29 @@
 //! The statements that store changes of deliveries.
 
+use std::collections::BTreeSet;
+
 use sendoff_core::Result;
 use sendoff_core::store::delivery::{Change, DeliveryState, GiveUp, Release, Update};
 
 use super::dialect::{Dialect, Param, Sql, Statement};
 use super::{history, overtaken, unsupported};
+
+/// The deliveries `d`, for a statement on these updates' rows.
+///
+/// Given only a list of seqs, MariaDB scans a table with few rows, and so locks and reads every body in it.
+pub(super) fn table_of<'a>(sql: &Sql, updates: impl Iterator<Item = &'a Update>) -> String {
+    let table = sql.deliveries("d", "seq");
+    if sql.dialect != Dialect::MySql {
+        return table;
+    }
+
+    let seqs = Param::integers(BTreeSet::from_iter(updates.map(|update| update.seq)));
+    format!(
+        "{} {}",
+        sql.table([("wanted_seq", seqs)]),
+        sql.join(&table, "d", "d.seq = v.wanted_seq")
+    )
+}
 
 /// Whether `d` is one of these deliveries, and still has the claim that its update expects.
 fn is_among(sql: &Sql, updates: &[&Update]) -> String {
@@ -45,7 +64,11 @@ fn is_expected(sql: &Sql, updates: &[&Update], state: Option<DeliveryState>) -> 
 pub(super) fn change(dialect: Dialect, updates: &[&Update]) -> Result<Vec<Statement>> {
     let Update { change, state, .. } = updates[0];
     let rows_in = |sql: &Sql, state| {
-        format!("{} WHERE {}", sql.deliveries("d", "seq"), is_expected(sql, updates, state))
+        format!(
+            "{} WHERE {}",
+            table_of(sql, updates.iter().copied()),
+            is_expected(sql, updates, state)
+        )
     };
     let rows = |sql: &Sql| rows_in(sql, *state);
     let set = |assignments: &dyn Fn(&Sql) -> String| {
