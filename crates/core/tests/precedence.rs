@@ -58,6 +58,13 @@ async fn a_retry_goes_before_the_backlog() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_retry_goes_before_keys_whose_window_has_closed() {
+    let shop = with_backlog("old").await;
+    shop.run(&failing(&shop, 2, RETRIES[0]).latest().wait(SECOND), 10).await;
+    assert_eq!(calls(&shop, "old"), 3, "{}", shop.calls());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_requeued_message_goes_before_the_backlog() {
     let shop = with_backlog("old").await;
     let email = failing(&shop, 1, || HandlerError::permanent("bad"));

@@ -79,10 +79,13 @@ impl Demand {
 
     /// Returns whether the poll found work that was not expected, and how soon more work is due.
     pub(super) fn polled(&mut self, polled: &Polled, now: Instant) -> (bool, Duration) {
+        let backlogs = polled.queues.heads().filter(|head| head.queue.kind.is_backlog());
+        let with_backlog = Vec::from_iter(backlogs.map(|head| head.queue.subscriber));
+
         for (subscriber, supply) in self.setup.subscribers.iter().zip(&mut self.supplies) {
             supply.forget_stored_throttle(polled.began_at);
 
-            if !polled.queues.ready.iter().any(|(queue, ..)| queue == subscriber.name.as_str()) {
+            if !with_backlog.contains(&subscriber.name.as_str()) {
                 supply.precedence.backlog_is_empty();
             }
             // Claims are rare during an outage, so none must be spent on a queue that has emptied.
@@ -181,7 +184,7 @@ impl Demand {
             takes_offer |= is_offered(index);
             let mut rows_max =
                 supply.begin_claim(target - buffered + supply.skipped.min(AHEAD_ROWS_MAX), now);
-            let Some((queue, from)) = supply.next_queue(one.name.as_str()) else {
+            let Some((queue, from)) = supply.next_queue() else {
                 claims_max.insert(one.name.to_string(), rows_max);
                 continue;
             };

@@ -39,7 +39,7 @@ impl Precedence {
         };
         let cost = (now - run.started_at).max(COST_MIN) + pause;
 
-        if run.jobs.iter().all(|job| job.row.queue == job.row.subscriber) {
+        if run.jobs.iter().all(|job| job.row.queue_kind().is_backlog()) {
             self.debt = self.debt.saturating_sub(cost);
             return;
         }

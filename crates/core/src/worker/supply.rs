@@ -12,6 +12,7 @@ use super::setup::Setup;
 use super::slots::Run;
 use crate::backoff::Backoff;
 use crate::relay::Report;
+use crate::store::delivery::Queue;
 use crate::time::Timestamp;
 
 /// Quick handlers get deliveries claimed ahead, enough to keep them busy for this long.
@@ -60,8 +61,10 @@ impl Supply {
     }
 
     /// The due queue to claim from, and the time of its first delivery.
-    pub(super) fn next_queue(&self, main: &str) -> Option<(String, Timestamp)> {
-        let goes_last = |queue: &str| queue == main && self.precedence.favours_retries();
+    pub(super) fn next_queue(&self) -> Option<(String, Timestamp)> {
+        let goes_last = |queue: &str| {
+            Queue::parse(queue).kind.is_backlog() && self.precedence.favours_retries()
+        };
         let (queue, from) = self.due.iter().min_by_key(|(queue, at)| (goes_last(queue), **at))?;
         Some((queue.clone(), *from))
     }

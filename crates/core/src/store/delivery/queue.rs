@@ -49,6 +49,11 @@ impl QueueKind {
         Self::OtherVersions { topics_hash: prefixed::hash(&topics).cast_unsigned() }
     }
 
+    /// Whether its deliveries wait for their first attempt, and have never been set aside.
+    pub(crate) fn is_backlog(&self) -> bool {
+        matches!(self, Self::Main | Self::Window)
+    }
+
     fn parse(text: &str) -> Option<Self> {
         Some(match text.split_once(':') {
             None if text == "retry" => Self::Retry,
