@@ -28,9 +28,14 @@ fn subscribers(count: usize) -> Subscribers {
 
 async fn send(store: &Store, id: &str, body_bytes: usize) -> Original {
     let message = Message::builder("shop", "invoice").id(id).key(id).header(BATCH_HEADER, "import");
-    store.admin().send_all(&[message.body(vec![7; body_bytes]).build().unwrap()]).await.unwrap();
+    insert(store, message.body(vec![7; body_bytes]).build().unwrap()).await
+}
 
-    Original::new(store.admin().find(id, None).await.unwrap()[0].seq.unwrap(), None)
+async fn insert(store: &Store, message: Message) -> Original {
+    let id = message.id().to_owned();
+    store.admin().send_all(&[message]).await.unwrap();
+
+    Original::new(store.admin().find(&id, None).await.unwrap()[0].seq.unwrap(), None)
 }
 
 async fn rows(store: &Store) -> Vec<DeliveryRow> {
@@ -127,6 +132,38 @@ async fn many_long_failures_are_all_stored<S: Database>() {
     assert!(rows(&store).await.iter().map(|row| row.attempts == 1).eq(expected));
 }
 
+async fn a_line_stays_claimed_until_all_of_its_changes_are_stored<S: Database>() {
+    let (database, store) = migrated::<S>().await;
+    let deliveries = store.deliveries().unwrap();
+    for id in ["head", "outdated", "newest"] {
+        let message = Message::builder("shop", "invoice").id(id).key("price").build().unwrap();
+        deliveries.fan_out(&subscribers(1), &[insert(&store, message).await]).await.unwrap();
+    }
+
+    let mut claim = Exchange::default();
+    claim.claim = 1;
+    claim.wants.push(Want::Ready {
+        queue: "s000".into(),
+        from: Timestamp::UNIX_EPOCH,
+        rows_max: 1,
+    });
+    deliveries.exchange(&claim).await.unwrap();
+
+    // Each update is heavy enough for a transaction of its own, and the index refuses the second.
+    let mut results = Exchange::default();
+    for row in &rows(&store).await[..2] {
+        let mut update = Update::new(row, Change::Supersede);
+        update.size = 64 << 20;
+        results.updates.push(update);
+    }
+    database.run("CREATE UNIQUE INDEX one_each ON sendoff_outbox_outcome (subscriber)").await;
+    deliveries.exchange(&results).await.unwrap_err();
+
+    let left = rows(&store).await;
+    let claims = Vec::from_iter(left.iter().map(|row| (row.names.id.as_str(), row.claim)));
+    assert_eq!(claims, [("head", Some(1)), ("newest", None)]);
+}
+
 async fn a_long_list_of_additions_is_not_read<S: Database>() {
     let (_database, store) = migrated::<S>().await;
     let deliveries = store.deliveries().unwrap();
@@ -147,5 +184,6 @@ on_each_database!(
     an_interrupted_copy_goes_on_where_it_stopped,
     many_subscribers_get_a_large_body_a_few_at_a_time,
     many_long_failures_are_all_stored,
+    a_line_stays_claimed_until_all_of_its_changes_are_stored,
     a_long_list_of_additions_is_not_read
 );

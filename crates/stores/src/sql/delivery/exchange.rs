@@ -28,13 +28,19 @@ impl Deliveries {
         exchange: &Exchange,
         writer: Writer,
     ) -> Result<Claims> {
-        let mut parts = self.limit.split(&exchange.updates, write_limit::of_update);
+        // The claim on a line's first delivery keeps other workers out, so it must outlast the changes behind it.
+        let mut updates = Vec::from_iter(&exchange.updates);
+        if writer == Writer::Worker {
+            updates.sort_by_key(|update| update.claim.is_some());
+        }
+
+        let mut parts = self.limit.split(&updates, |update| write_limit::of_update(update));
         let Some(last) = parts.pop() else { return self.exchange_unlocked(exchange, writer).await };
 
         let mut earlier = Claims::default();
         for part in &parts {
             let mut results = Exchange::default();
-            results.updates = part.items.to_vec();
+            results.updates = part.items.iter().copied().cloned().collect();
 
             let stored =
                 self.limit.adapt(part.weight, self.exchange_unlocked(&results, writer).await)?;
@@ -44,7 +50,7 @@ impl Deliveries {
 
         let mut rest = Cow::Borrowed(exchange);
         if !parts.is_empty() {
-            rest.to_mut().updates = last.items.to_vec();
+            rest.to_mut().updates = last.items.iter().copied().cloned().collect();
         }
         let mut claims =
             self.limit.adapt(last.weight, self.exchange_unlocked(&rest, writer).await)?;
