@@ -34,6 +34,10 @@ jobs:
           [ "$GITHUB_REF_NAME" = "v$version" ] || { echo "::error::Cargo.toml has version $version"; exit 1; }
           grep -qF "## [$version]" CHANGELOG.md || { echo "::error::CHANGELOG.md has no section for $version"; exit 1; }
 
+  test:
+    needs: version
+    uses: ./.github/workflows/test.yml
+
   build:
     needs: version
     strategy:
@@ -86,7 +90,7 @@ jobs:
           if-no-files-found: error
 
   publish:
-    needs: [version, build]
+    needs: [version, test, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:
