@@ -14,6 +14,7 @@ ROOT = Path(__file__).resolve().parent.parent
 HOST_ARCH = platform.machine().replace("arm64", "aarch64")
 IS_LINUX = sys.platform == "linux"
 GNU, MUSL, MACOS = "unknown-linux-gnu", "unknown-linux-musl", "apple-darwin"
+LIBCS = {"glibc": GNU, "musl": MUSL}
 # Each processor, and its name in readelf's output.
 ARCHS = {"x86_64": "X86-64", "aarch64": "AArch64"}
 OLDEST_GLIBC = (2, 17)
@@ -48,8 +49,11 @@ class Binary:
         return output(*emulator(self.target.arch), self.path, *arguments)
 
 
-def targets(arch: str) -> list[Target]:
+def targets(arch: str, libc: str | None) -> list[Target]:
     """Another processor gets only the static binary, because its emulator has no C library."""
+    if libc:
+        return [Target(arch, LIBCS[libc])]
+
     systems = [MACOS] if not IS_LINUX else [GNU, MUSL] if arch == HOST_ARCH else [MUSL]
     return [Target(arch, system) for system in systems]
 

@@ -26,6 +26,11 @@ def parse_arguments() -> argparse.Namespace:
         help="the processor (default: this machine's); another one needs Linux and qemu-user",
     )
     parser.add_argument(
+        "--libc",
+        choices=binary.LIBCS,
+        help="on Linux, build only this binary (default: both); musl's is static",
+    )
+    parser.add_argument(
         "--binary",
         type=Path,
         action="append",
@@ -42,6 +47,10 @@ def parse_arguments() -> argparse.Namespace:
         parser.error("the parts are cli and clients")
     if arguments.arch != binary.HOST_ARCH and not binary.IS_LINUX:
         parser.error("only Linux can build for another processor")
+    if arguments.libc and (arguments.binary or not binary.IS_LINUX):
+        parser.error("--libc needs Linux, and cannot be combined with --binary")
+    if arguments.libc == "glibc" and arguments.arch != binary.HOST_ARCH:
+        parser.error("another processor gets only the static binary")
     arguments.parts = arguments.parts or PARTS
     return arguments
 
@@ -76,7 +85,7 @@ def main() -> None:
     out.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as work:
         if "cli" in arguments.parts:
-            for path in arguments.binary or map(binary.build, binary.targets(arguments.arch)):
+            for path in arguments.binary or map(binary.build, binary.targets(arguments.arch, arguments.libc)):
                 program = binary.inspect(path.resolve())
                 formats.pack(program, Path(work, str(program.target)), out, for_registry=arguments.for_registry)
         if "clients" in arguments.parts:
