@@ -16,7 +16,7 @@ export interface Binary {
 export async function findBinary(given: string | undefined, subscribers: Subscriber[]): Promise<Binary> {
   const feature = newestFeature(subscribers);
   const versionMin = feature?.version ?? (subscribers.some(hasNewOptions) ? "0.1.4" : "0.1.3");
-  const advice = `install sendoff-cli ${versionMin} or later, or set SENDOFF_BINARY`;
+  const advice = `install sendoff-cli ${versionMin} or later from its tarballs (it is not on npm), or set SENDOFF_BINARY`;
   // Some package managers install both of Linux's. The static one runs with any C library.
   const binary = given ?? (process.env["SENDOFF_BINARY"] || packaged(`${process.platform}musl`) || packaged(process.platform) || "sendoff");
   const name = JSON.stringify(binary);

@@ -57,7 +57,8 @@ final class Binary {
         } catch (IOException error) {
             String why = (error.getCause() == null ? error : error.getCause()).getMessage();
             throw new SendoffException("binary", "cannot run " + command.command().get(0) + " (" + why + ");"
-                + " add the jar sendoff:sendoff-cli for this platform, put sendoff on the PATH, or set SENDOFF_BINARY");
+                + " add the jar sendoff:sendoff-cli for this platform (it is not on Maven Central),"
+                + " put sendoff on the PATH, or set SENDOFF_BINARY");
         }
     }
 
