@@ -75,6 +75,8 @@ impl PostgresStore {
         let age = i64::try_from(whole_micros(limits.old_transaction)).unwrap_or(i64::MAX);
         findings
             .push(transactions(&self.read(OPERATION, sql::EXAMINE_TRANSACTIONS, &[&age]).await?));
+        let standbys = self.read_by_index(OPERATION, sql::EXAMINE_STANDBYS, &[&age]).await?;
+        findings.extend(standbys.iter().map(standby_snapshot));
         for row in &self.read(OPERATION, sql::EXAMINE_TABLES, &[&RELATIONS]).await? {
             findings.extend(tables(row));
         }
@@ -189,6 +191,18 @@ fn transactions(rows: &[Row]) -> Finding {
         format!("open: {}", descriptions.join("; ")),
         "have their owners end them with pg_terminate_backend(pid), ROLLBACK PREPARED or \
          pg_drop_replication_slot(name): they prevent vacuum",
+    )
+}
+
+fn standby_snapshot(row: &Row) -> Finding {
+    Finding::warning(
+        "standby-snapshot",
+        format!(
+            "the standby {} holds an old snapshot through hot_standby_feedback",
+            row.get::<_, &str>(0)
+        ),
+        "look for a long query, a dump or replication lag on that standby; until its snapshot ends, \
+         dead rows stay and deliveries get slower",
     )
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sendoff_conformance::servers::{Postgres, PostgresConfig};
+use sendoff_conformance::servers::{Postgres, PostgresConfig, Standby};
 use sendoff_core::store::doctor::Limits;
 use sendoff_core::store::{
     Doctor, Finding, Grade, OutboxAdmin, OutboxStore, Outcome, QuarantineReason,
@@ -287,4 +287,39 @@ async fn a_publication_of_future_kept_partitions_is_named() {
             "{tables}"
         );
     }
+}
+
+#[test]
+fn a_standby_that_holds_an_old_snapshot_is_named() {
+    let settings = [("hot_standby_feedback", "on"), ("wal_receiver_status_interval", "1")];
+    let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    let primary = Postgres::start_with(PostgresConfig {
+        fsync: false,
+        settings,
+        ..PostgresConfig::default()
+    })
+    .unwrap();
+    let standby = Standby::start(&primary).unwrap();
+
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let store = open(&primary.url());
+        store.migrate().await.unwrap();
+        let is_named = async |old_transaction| {
+            let findings = store.examine(&Limits { old_transaction, ..Limits::default() }).await;
+            findings.iter().any(|finding| finding.check == "standby-snapshot")
+        };
+
+        let dump = connect(&standby.server.url()).await;
+        dump.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await.unwrap();
+        connect(&primary.url()).await.batch_execute("SELECT sendoff.send('t')").await.unwrap();
+
+        // This age is above the interval of the standby's reports.
+        let age = Duration::from_secs(2);
+        eventually("the standby is named", || async { is_named(age).await.then_some(()) }).await;
+        assert!(!is_named(Duration::from_secs(600)).await);
+
+        dump.batch_execute("COMMIT").await.unwrap();
+        eventually("its snapshot has ended", || async { (!is_named(age).await).then_some(()) })
+            .await;
+    });
 }

@@ -98,6 +98,23 @@ pub(in crate::postgres) const EXAMINE_TRANSACTIONS: &str = "SELECT 'pid ' || a.p
           FROM pg_catalog.pg_replication_slots s WHERE age(s.xmin) > 1000000 \
          ORDER BY 2 DESC LIMIT 5";
 
+/// The standbys whose feedback holds a snapshot that is older than $1 microseconds.
+///
+/// A standby reports no time, so its snapshot is compared with the newest message of that age.
+/// A snapshot that only waits for a transaction on the primary is that transaction's fault.
+pub(in crate::postgres) const EXAMINE_STANDBYS: &str = "SELECT h.name FROM ( \
+            SELECT format('%s (pid %s)', r.application_name, r.pid), r.backend_xmin \
+              FROM pg_catalog.pg_stat_replication r \
+            UNION ALL SELECT format('with the slot %s', s.slot_name), s.xmin \
+              FROM pg_catalog.pg_replication_slots s WHERE s.slot_type = 'physical') AS h (name, oldest) \
+         WHERE h.oldest IS NOT NULL \
+           AND (SELECT age(k.xmin) FROM sendoff.message_key k \
+                 WHERE coalesce(k.kept_at, k.sent_at) < now() - $1::bigint * interval '1 microsecond' \
+                 ORDER BY coalesce(k.kept_at, k.sent_at) DESC LIMIT 1) BETWEEN 1 AND age(h.oldest) \
+           AND NOT EXISTS (SELECT FROM pg_catalog.pg_stat_activity a WHERE a.backend_xid = h.oldest) \
+           AND NOT EXISTS (SELECT FROM pg_catalog.pg_prepared_xacts p WHERE p.transaction = h.oldest) \
+         ORDER BY 1 LIMIT 5";
+
 /// Tables with autovacuum off, tables with mostly dead rows, and the size and estimated row count
 /// of `message_key`. $1 Sendoff's relations.
 pub(in crate::postgres) const EXAMINE_TABLES: &str = concat!(

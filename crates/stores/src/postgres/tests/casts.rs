@@ -17,6 +17,7 @@ fn every_parameter_has_a_cast() {
         ("retained_newest", sql::RETAINED_NEWEST),
         ("discard", sql::DISCARD),
         ("examine_relays", sql::EXAMINE_RELAYS),
+        ("examine_standbys", sql::EXAMINE_STANDBYS),
         ("examine_transactions", sql::EXAMINE_TRANSACTIONS),
         ("find", sql::FIND),
         ("quick", sql::FETCH_QUICK),
