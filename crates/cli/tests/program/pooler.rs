@@ -1,11 +1,16 @@
 //! Behind a PgBouncer that no setting mentions, and under an administrator's defaults.
 
+use std::io::Write;
 use std::process::Command;
 
 use rustix::process::Signal;
-use sendoff_conformance::servers::{PgBouncer, Postgres, PostgresConfig, fresh_database, pooled};
+use sendoff_conformance::servers::{
+    PgBouncer, Postgres, PostgresConfig, free_port, fresh_database, pooled,
+};
+use serde_json::json;
 
-use crate::program::folder::{Folder, until};
+use crate::program::folder::{Folder, Process, until};
+use crate::program::worker::{Application, configure, run, send, start};
 
 /// Runs each statement as its own transaction.
 fn psql(url: &str, statements: &[&str]) -> String {
@@ -74,6 +79,71 @@ fn commands_work_and_leave_nothing_on_the_poolers_connections() {
     host.signal(Signal::TERM);
     host.wait().ok();
     assert_clean(&url, "the host");
+}
+
+#[test]
+fn a_wrong_address_for_wake_ups_is_reported_and_stops_nothing() {
+    let url = pooled(&fresh_database().unwrap()).unwrap();
+    let closed = format!("postgres://shop:hunter2@127.0.0.1:{}/shop", free_port().unwrap());
+    let folder = folder_for(&url, &format!("postgres.listen_url = '{closed}'"));
+    folder.run(&["migrate"]).ok();
+
+    let relay = folder.start(&["relay"]);
+    until("the wrong address is reported", || relay.err().contains("at postgres.listen_url"));
+    folder.run(&words("send --topic t polled")).ok();
+    until("a poll finds the message", || folder.read("out.jsonl").lines().count() == 1);
+    assert!(!relay.err().contains("hunter2"));
+}
+
+#[test]
+fn a_full_pooler_is_named_and_no_session_is_blamed() {
+    let direct = fresh_database().unwrap();
+    let url = pooled(&direct).unwrap();
+    let operator = folder_for(&direct, "");
+    operator.run(&["migrate"]).ok();
+
+    let replica = folder_for(&url, "");
+    configure(&replica, "relay.lease = '3s'\nrelay.publish_timeout = '1s'");
+
+    let mut subscribers = start(&json!({}));
+    let mail = start(&json!({ "name": "mail", "topics": ["mail"] }))["subscribers"][0].take();
+    subscribers["subscribers"].as_array_mut().unwrap().push(mail);
+    let mut application = Application::spawn(replica.command(&["worker"]), &subscribers);
+    application.next("ready");
+    send(&operator, "a1");
+    assert_eq!(application.read()["messages"][0]["id"], "a1");
+
+    // The pooler has 15 connections. One of these transactions is the handler's.
+    let open_transaction = |number| {
+        let mut command = Command::new(Postgres::psql().unwrap());
+        command.args([&url, "-XqAt"]);
+        let (client, mut input) = Process::spawn_with_input(command);
+        writeln!(input, "BEGIN; INSERT INTO sendoff.inbox (consumer, source, id) VALUES ('billing', 'shop', 'a{number}');").unwrap();
+        (client, input)
+    };
+    let handlers = Vec::from_iter((1..=15).map(open_transaction));
+
+    let all_are = |state: &str| {
+        let listed = run(&operator, "subscribers");
+        [0, 1].iter().all(|index| listed["subscribers"][index]["state"] == state)
+    };
+    until("the lease has expired", || all_are("blocked"));
+    let shown = operator.run(&["subscribers"]).out;
+    assert!(shown.contains("filled the connection pooler"), "{shown}");
+    assert!(!shown.contains("pg_terminate") && !shown.contains("subscribers remove"), "{shown}");
+
+    let waiting = operator.run(&[
+        "send",
+        "--topic",
+        "t",
+        "x",
+        "--store",
+        &format!("{url}?connect_timeout=2"),
+    ]);
+    assert!(waiting.err.contains("pooler is full"), "{waiting:?}");
+
+    drop(handlers);
+    until("the worker is back", || all_are("ok"));
 }
 
 /// The driver looks up such types with prepared statements of its own.

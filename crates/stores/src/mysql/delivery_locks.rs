@@ -42,7 +42,9 @@ pub(super) async fn find(store: &MySqlStore) -> Result<Vec<Stall>> {
             LockedRow::Inbox(seq) => {
                 let (subscriber, id) = abandoned.get(&seq)?;
                 (
-                    clean_error(&format!("has locked message {id} for a worker that is gone")),
+                    clean_error(&format!(
+                        "has locked message {id} for a worker that has lost its lease"
+                    )),
                     Some(subscriber.clone()),
                 )
             }

@@ -186,6 +186,10 @@ impl Pools {
 
 #[async_trait]
 impl Database for Pools {
+    fn is_behind_pooler(&self) -> bool {
+        self.work.is_behind_pooler()
+    }
+
     async fn read(&self, purpose: Purpose, queries: Vec<Statement>) -> Result<Vec<Vec<Fields>>> {
         Ok(self.run(purpose, &[], &queries).await?.1)
     }

@@ -3,14 +3,17 @@
 //! `pg_locks` lists no row locks, but a session that has one also has a weak lock on the table. Rows
 //! are read only if such a lock lasts, so a healthy store costs one or two queries of `pg_locks`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join;
-use sendoff_core::store::{Stall, clean_error};
+use sendoff_core::store::delivery::GiveUp;
+use sendoff_core::store::{Stall, StallCause, clean_error};
 use sendoff_core::{ErrorKind, Result};
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
+use super::error::IF_POOLER_IS_FULL;
 use super::sql;
 use super::stall::{Inspection, delivery_tables, lock};
 use super::store::PostgresStore;
@@ -49,17 +52,49 @@ async fn of_dead_workers(store: &PostgresStore) -> Result<Vec<Stall>> {
     if abandoned.is_empty() {
         return Ok(Vec::new());
     }
+
     let holders = holders(store, &[format!("{}.inbox", store.connector.schema().quoted())]).await?;
-    let describe = |(subscriber, id)| {
-        let mut stall = holders.iter().find(|holder| !holder.blocks_all)?.stall.clone();
+    let Some(oldest) = holders.iter().find(|holder| !holder.blocks_all) else {
+        return Ok(Vec::new());
+    };
+    let pooled = store.deliveries.of_expired_pooled_workers().await?;
+
+    let mut stalls = Vec::new();
+    let mut starved = BTreeSet::new();
+    for (subscriber, id) in abandoned.into_values() {
+        if pooled.contains_key(subscriber.trim_end_matches(GiveUp::SUFFIX)) {
+            starved.insert(subscriber);
+            continue;
+        }
+
+        let mut stall = oldest.stall.clone();
         stall.detail = clean_error(&format!(
-            "probably {} message {id} for a worker that is gone",
+            "probably {} message {id} for a worker that has lost its lease",
             stall.detail
         ));
+        stall.advice = format!("if that worker is frozen or gone, {}", stall.advice);
         stall.subscriber = Some(subscriber);
-        Some(stall)
-    };
-    Ok(abandoned.into_values().filter_map(describe).collect())
+        stalls.push(stall);
+    }
+
+    // The same pooler holds up the subscribers that have no transaction open.
+    if !starved.is_empty() {
+        starved
+            .extend(pooled.into_iter().filter(|(_, has_worker)| !has_worker).map(|(name, _)| name));
+    }
+    stalls.extend(starved.into_iter().map(full_pooler));
+    Ok(stalls)
+}
+
+fn full_pooler(subscriber: String) -> Stall {
+    let mut stall = Stall::new(
+        StallCause::Locked,
+        "its worker cannot renew its lease, probably because running handlers have filled the connection pooler",
+    );
+    stall.advice =
+        format!("{IF_POOLER_IS_FULL}; otherwise the worker is frozen or cut off, so restart it");
+    stall.subscriber = Some(subscriber);
+    stall
 }
 
 async fn of_rows(store: &PostgresStore, holders: &[Holder]) -> Result<Vec<Stall>> {

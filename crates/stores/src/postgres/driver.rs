@@ -7,6 +7,7 @@ use sendoff_core::store::ReadRow;
 use sendoff_core::{Error, Result};
 
 use super::connect::{Settings, is_key_value};
+use super::listen::Listener;
 use super::session::Connector;
 use super::{Pooler, PostgresEngine, PostgresOptions, PostgresStore, PostgresWaker, SchemaName};
 use crate::Layout;
@@ -17,6 +18,8 @@ use crate::password::{PASSWORD_COMMAND, PasswordCommand};
 const LISTEN: Setting = Setting::new("postgres.listen", Kind::Word(&["on", "off"]))
     .default("on")
     .help("Whether the relay uses LISTEN for wake-ups besides polling");
+const LISTEN_URL: Setting = Setting::new("postgres.listen_url", Kind::Secret(check_listen_url))
+    .help("Direct URL of the same database, for LISTEN when `store` is a pooler");
 const SCHEMA: Setting = Setting::new("postgres.schema", Kind::Text)
     .default("sendoff")
     .flag("schema", "NAME")
@@ -42,7 +45,7 @@ impl Driver for PostgresDriver {
     }
 
     fn settings(&self) -> &'static [Setting] {
-        &[HORIZON, PASSWORD_COMMAND, LISTEN, SCHEMA, POOLER, CONNECTIONS]
+        &[HORIZON, PASSWORD_COMMAND, LISTEN, LISTEN_URL, SCHEMA, POOLER, CONNECTIONS]
     }
 
     fn recognizes(&self, text: &str) -> bool {
@@ -102,8 +105,18 @@ impl PostgresStore {
     /// # Errors
     /// If the URL or a value is invalid.
     pub fn from_options(url: &str, options: &Options) -> Result<Self> {
-        let store = Self::new(url, PostgresOptions::from_options(options)?)?;
+        let typed_options = PostgresOptions::from_options(options)?;
+        let mut store = Self::new(url, typed_options.clone())?;
         configure(&store.connector, options)?;
+
+        if let Some(listen_url) = options.text(&LISTEN_URL) {
+            let direct = Connector::new(
+                listen_url,
+                PostgresOptions { pooler: Pooler::None, ..typed_options },
+            )?;
+            configure(&direct, options)?;
+            store.listener = Listener::separate(direct);
+        }
         Ok(store)
     }
 }
@@ -141,8 +154,12 @@ pub(crate) fn is_valid_url(url: &str) -> bool {
     settings_of(url).is_some()
 }
 
+fn check_listen_url(url: &str) -> Result<(), String> {
+    Settings::read(url, &PostgresOptions::default()).map(drop).map_err(|error| error.to_string())
+}
+
 impl PostgresOptions {
-    /// Reads `horizon` and the `postgres.*` settings other than `postgres.connections`.
+    /// Reads `horizon` and the `postgres.*` settings other than `postgres.connections` and `postgres.listen_url`.
     ///
     /// # Errors
     /// If a value cannot be parsed.

@@ -78,6 +78,10 @@ pub(super) fn timed_out(
         .advice("the connection was discarded; the next call reconnects")
 }
 
+/// A full pooler queues its clients without telling them, so it looks like a server that does not respond.
+pub(super) const IF_POOLER_IS_FULL: &str = "check whether a connection pooler is full (in PgBouncer, SHOW POOLS); \
+    if so, enlarge its pool, lower the workers' concurrency, or set `store` to the server's own address";
+
 /// Returns advice if a security check, rather than the network, prevented a connection.
 pub(super) fn rejection(error: &(dyn std::error::Error + 'static)) -> Option<String> {
     let mut source = Some(error);

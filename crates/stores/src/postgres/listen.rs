@@ -1,4 +1,5 @@
 //! Receives wake-up notifications on one of the shared connections, which other calls keep using.
+//! With `postgres.listen_url`, it has a connection of its own.
 //!
 //! The relay drops its wait at every poll, so a background task runs `LISTEN` and sends heartbeats.
 //! When the connection closes, the task listens on another and wakes the relay once, because
@@ -9,6 +10,7 @@ use std::time::Duration;
 
 use sendoff_core::Result;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use super::error::{from_driver, timed_out};
 use super::pool::Pool;
@@ -18,16 +20,23 @@ use crate::connections::Priority;
 
 /// The delay after a failure, such as `LISTEN` on a standby.
 const PAUSE: Duration = Duration::from_secs(1);
+const WARNING_INTERVAL: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]
 pub(super) struct Listener {
     connector: Arc<Connector>,
+    /// No other call uses the connector, so nothing else reports its failures.
+    is_separate: bool,
     task: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Listener {
     pub(super) fn new(connector: &Arc<Connector>) -> Self {
-        Self { connector: Arc::clone(connector), task: Mutex::default() }
+        Self { connector: Arc::clone(connector), is_separate: false, task: Mutex::default() }
+    }
+
+    pub(super) fn separate(connector: Connector) -> Self {
+        Self { connector: Arc::new(connector), is_separate: true, task: Mutex::default() }
     }
 
     /// Returns after a notification or a new connection, including one since the last return.
@@ -45,7 +54,7 @@ impl Listener {
         // The task ends with the runtime that started it, and the caller may be on another.
         if task.as_ref().is_none_or(JoinHandle::is_finished) {
             let connector = Arc::clone(&self.connector);
-            *task = Some(tokio::spawn(keep_listening(connector)));
+            *task = Some(tokio::spawn(keep_listening(connector, self.is_separate)));
         }
     }
 }
@@ -59,15 +68,23 @@ impl Drop for Listener {
     }
 }
 
-async fn keep_listening(connector: Arc<Connector>) {
+async fn keep_listening(connector: Arc<Connector>, warns: bool) {
     let pool = Pool::new(&connector, Use::Notifications, Priority::Work);
+    let mut next_warning = Instant::now();
+
     loop {
-        let mut pause = PAUSE / 20;
-        if let Err(error) = listen_once(&connector, &pool).await {
+        let Err(error) = listen_once(&connector, &pool).await else {
+            tokio::time::sleep(PAUSE / 20).await;
+            continue;
+        };
+
+        if warns && Instant::now() >= next_warning {
+            tracing::warn!(%error, "cannot listen for wake-ups at postgres.listen_url; relying on polling");
+            next_warning = Instant::now() + WARNING_INTERVAL;
+        } else {
             tracing::debug!(%error, "not listening for wake-ups; relying on polling");
-            pause = PAUSE;
         }
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(PAUSE).await;
     }
 }
 
@@ -84,8 +101,8 @@ async fn listen_once(connector: &Connector, pool: &Pool) -> Result<()> {
         tracing::warn!(
             store = connector.address(),
             "wake-ups do not work through a pooler in transaction mode; relying on polling. Set \
-             postgres.pooler = \"session\" if that is its mode, or postgres.listen = \"off\" to \
-             silence this warning"
+             postgres.listen_url to the server's own address, postgres.pooler = \"session\" if \
+             that is its mode, or postgres.listen = \"off\" to silence this warning"
         );
         return std::future::pending().await;
     };

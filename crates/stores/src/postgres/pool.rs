@@ -13,7 +13,7 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, IsolationLevel, Row, Transaction};
 use tokio_util::sync::CancellationToken;
 
-use super::error::{from_driver, timed_out};
+use super::error::{IF_POOLER_IS_FULL, from_driver, timed_out};
 use super::failover::Counted;
 use super::frozen::SUSPECT_AFTER;
 use super::schema_name::SchemaName;
@@ -54,6 +54,10 @@ impl Pool {
         self.connector.has_subscribers.fetch_or(exist, Ordering::SeqCst);
     }
 
+    pub(super) fn is_behind_pooler(&self) -> bool {
+        self.connector.is_pooled()
+    }
+
     /// Applies the timeout to a whole call, including checkout, connecting and all statements.
     ///
     /// A timeout drops the call's future, which closes its connection.
@@ -67,7 +71,12 @@ impl Pool {
             match timeout_at(deadline.min(Instant::now() + SUSPECT_AFTER), &mut call).await {
                 Ok(result) => return result,
                 Err(_) if Instant::now() >= deadline => {
-                    return Err(timed_out(operation, self.connector.address(), self.timeout));
+                    let error = timed_out(operation, self.connector.address(), self.timeout);
+                    return Err(if self.is_behind_pooler() {
+                        error.advice(IF_POOLER_IS_FULL)
+                    } else {
+                        error
+                    });
                 }
                 Err(_) if self.usage == Use::Relay => {
                     self.connector.activity.has_slow_call.store(true, Ordering::Relaxed)

@@ -28,8 +28,8 @@ pub(super) async fn examine_server(pool: &Pool, connector: &Connector) -> Result
     if connector.is_pooled() {
         findings.push(Finding::ok(
             "pooler",
-            "connected through a pooler, so no session state or LISTEN is used; if it is in \
-             session mode, postgres.pooler = \"session\" is faster",
+            "connected through a pooler, so no session state is used, and LISTEN needs \
+             postgres.listen_url; if it is in session mode, postgres.pooler = \"session\" is faster",
         ));
     }
     for row in &rows {

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::connect::{
     Connection, Endpoint, Failure, Fit, Settings, announced_pid, find, handshake,
 };
-use super::error::from_driver;
+use super::error::{IF_POOLER_IS_FULL, from_driver};
 use super::failover::{Activity, Primary, Route};
 use super::frozen::end_frozen;
 use super::migrations::{VERSION, usable};
@@ -197,8 +197,15 @@ impl Connector {
 
     async fn connect_now(self: &Arc<Self>, usage: Use) -> Result<Session> {
         let last = self.endpoint();
-        let attempt = |endpoint| self.attempt(endpoint, usage).boxed();
-        let found = find(&self.settings, last.as_ref(), &attempt).boxed().await?;
+        let awaits_answer = AtomicBool::new(false);
+        let attempt = |endpoint| self.attempt(endpoint, usage, &awaits_answer).boxed();
+        let found = match find(&self.settings, last.as_ref(), &attempt).boxed().await {
+            Err(error) if awaits_answer.load(Ordering::Relaxed) => {
+                return Err(error.advice(IF_POOLER_IS_FULL));
+            }
+            found => found?,
+        };
+
         self.check(usage, &found.answer)?;
         self.pooled.store(found.session.locals.is_some(), Ordering::Relaxed);
         let mut primary = self.primary();
@@ -218,7 +225,13 @@ impl Connector {
         Ok(found.session)
     }
 
-    async fn attempt(&self, endpoint: Endpoint, usage: Use) -> Result<(Fit, Candidate), Failure> {
+    /// Sets `awaits_answer` between the login and the first answer, which is where a full pooler keeps a client.
+    async fn attempt(
+        &self,
+        endpoint: Endpoint,
+        usage: Use,
+        awaits_answer: &AtomicBool,
+    ) -> Result<(Fit, Candidate), Failure> {
         let (client, connection) = handshake(&self.settings, &endpoint).await?;
         let (close_on, close) = oneshot::channel();
         let read_only = Arc::new(AtomicBool::new(false));
@@ -241,7 +254,11 @@ impl Connector {
         };
         let mut settings = self.settings_for(usage);
         let first = sql::first_query(&settings, usage.is_relaying());
+
+        awaits_answer.store(true, Ordering::Relaxed);
         let answer = session.client.simple_query(&self.options.schema.sql_of(first)).await;
+        awaits_answer.store(false, Ordering::Relaxed);
+
         let answer = answer.map_err(Failure::Driver)?;
         let (standby, read_only) = (cell(&answer, 0, 3) == "t", cell(&answer, 0, 4) == "on");
         session.read_only.fetch_or(read_only, Ordering::Relaxed);
@@ -289,7 +306,8 @@ impl Connector {
 
     /// A route that lost a race may only be slow, and its connections may be doing useful work.
     async fn close_if_silent(self: Arc<Self>, route: Route) {
-        let attempt = self.attempt(route.endpoint, Use::Notifications).boxed();
+        let awaits_answer = AtomicBool::new(false);
+        let attempt = self.attempt(route.endpoint, Use::Notifications, &awaits_answer).boxed();
         match timeout(self.settings.timeout, attempt).await {
             Ok(Ok((_, candidate))) => candidate.session.close().await,
             Ok(Err(_)) => {}

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use sendoff_conformance::servers::pooled;
 use sendoff_core::ErrorKind;
+use sendoff_core::backend::Options;
 use sendoff_core::memory::MemoryPublisher;
 use sendoff_core::store::{OutboxAdmin, OutboxStore};
 use sendoff_stores::postgres::{Pooler, PostgresOptions, PostgresStore, SchemaName};
@@ -133,4 +134,23 @@ async fn a_pooler_disables_notifications_but_not_timeouts() {
     assert!(matches!(error.kind(), ErrorKind::Timeout | ErrorKind::Conflict), "{error}");
     blocker.rollback().await.unwrap();
     store.stats().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pooled_store_gets_wake_ups_at_a_direct_address() {
+    let (direct, url) = pooled_database().await;
+    let options = Options::default()
+        .set("postgres.pooler", "transaction")
+        .set("postgres.listen_url", &direct);
+    let store = PostgresStore::from_options(&url, &options).unwrap();
+    let wakes_within = async |millis| {
+        tokio::time::timeout(Duration::from_millis(millis), store.news()).await.is_ok()
+    };
+
+    // The first wake-up says that it has begun to listen.
+    assert!(wakes_within(30_000).await);
+    assert!(!wakes_within(100).await);
+
+    connect(&url).await.batch_execute("NOTIFY sendoff_outbox").await.unwrap();
+    assert!(wakes_within(30_000).await);
 }

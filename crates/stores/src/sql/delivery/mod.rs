@@ -69,6 +69,11 @@ pub(crate) enum Purpose {
 
 #[async_trait]
 pub(crate) trait Database: fmt::Debug + Send + Sync + 'static {
+    /// Whether its calls may have to wait in a transaction pooler.
+    fn is_behind_pooler(&self) -> bool {
+        false
+    }
+
     async fn read(&self, purpose: Purpose, queries: Vec<Statement>) -> Result<Vec<Vec<Fields>>>;
 
     /// Sends one transaction in one round trip, and returns how many rows each statement matched.

@@ -5,12 +5,22 @@ use std::time::Duration;
 
 use sendoff_core::Result;
 use sendoff_core::store::LiveRelay;
-use sendoff_core::store::delivery::{Peers, Subscribers, WorkerReport};
+use sendoff_core::store::delivery::{Peers, Running, Subscribers, WorkerReport};
+use serde::{Deserialize, Serialize};
 
 use super::dialect::{Dialect, Param, Sql, Statement};
 use super::read::text;
 use super::{Deliveries, Purpose, activity, locked};
 use crate::sql::value::Fields;
+
+/// A subscriber's entry in the column `running` of a worker's row.
+#[derive(Serialize, Deserialize)]
+struct ReportEntry {
+    #[serde(flatten)]
+    running: Running,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_pooled: bool,
+}
 
 pub(super) fn register(dialect: Dialect, all: &Subscribers, keep: Duration) -> Vec<Statement> {
     if all.topics.is_empty() {
@@ -67,7 +77,13 @@ impl Deliveries {
         lease: Duration,
         report: &WorkerReport,
     ) -> Result<()> {
-        let running = serde_json::json!(report.running).to_string();
+        let is_pooled = self.database.is_behind_pooler();
+        let entries = report
+            .running
+            .iter()
+            .map(|(name, running)| (name, ReportEntry { running: running.clone(), is_pooled }));
+        let running = serde_json::json!(BTreeMap::from_iter(entries)).to_string();
+
         let set = |sql: &Sql| {
             format!(
                 "seen_at = {}, lease_us = {}, running = {}",
@@ -105,6 +121,35 @@ impl Deliveries {
             )
         });
         self.write(Purpose::Lease, vec![insert]).await.map(drop)
+    }
+
+    /// The subscribers of pooled workers whose leases have expired, each with whether a live worker runs it too.
+    #[cfg(feature = "postgres")]
+    pub(crate) async fn of_expired_pooled_workers(&self) -> Result<BTreeMap<String, bool>> {
+        // A worker that stops sets its lease to zero.
+        let unstopped = |sql: &Sql| {
+            format!(
+                "SELECT CASE WHEN abs({} - seen_at) < lease_us THEN 'live' END, running FROM sendoff_outbox_worker WHERE lease_us > 0",
+                sql.now()
+            )
+        };
+
+        let mut live = BTreeSet::new();
+        let mut expired = Vec::new();
+        for mut row in self.query(Purpose::Inspect, unstopped).await? {
+            let is_live = text(&mut row) == "live";
+            let report: BTreeMap<String, ReportEntry> =
+                serde_json::from_str(&text(&mut row)).unwrap_or_default();
+
+            for (subscriber, entry) in report {
+                if is_live {
+                    live.insert(subscriber);
+                } else if entry.is_pooled {
+                    expired.push(subscriber);
+                }
+            }
+        }
+        Ok(expired.iter().map(|name| (name.clone(), live.contains(name))).collect())
     }
 
     /// All workers add to the same rows. A lock on one of those costs some statistics, but no worker its lease.
