@@ -48,7 +48,7 @@ const GLOBAL: &str = "Global options";
 pub(crate) const DEMO_FOLDER: &str = "sendoff-data";
 
 /// A transactional outbox: write messages in your database transaction, and a relay delivers them at
-/// least once after it commits.
+/// least once after it commits, to a broker or to your own handlers.
 #[derive(Debug, Parser)]
 #[command(name = "sendoff", version, after_help = exit::HELP, max_term_width = 100)]
 pub(crate) struct Arguments {
@@ -96,7 +96,7 @@ pub(crate) enum Command {
     Relay(RelayArguments),
     /// Relay to the subscribers of the parent process; a client's Worker starts this
     Worker(WorkerArguments),
-    /// Show how each subscriber is doing, or remove one
+    /// Show how handlers and schedules are doing, run a schedule, or remove a subscriber
     Subscribers {
         #[command(subcommand)]
         command: Option<SubscribersCommand>,
@@ -140,7 +140,7 @@ pub(crate) enum Command {
     Resume(ResumeArguments),
     /// List pauses and how many messages wait for each
     Pauses,
-    /// Wait for a set of acknowledgements, then send a message
+    /// Wait for a batch or a set of acknowledgements, then send a message
     Barrier {
         /// Use the barriers of this script tenant
         #[arg(

@@ -32,9 +32,12 @@ pub(crate) struct InboxRetentionArguments {
 /// `sendoff resend`.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("range").required(true).multiple(true)
-    .args(["from", "id", "key", "topic", "after"]))]
+    .args(["message", "from", "id", "key", "topic", "after"]))]
 #[command(group = ArgGroup::new("consent").required(true).args(["yes", "dry_run"]))]
 pub(crate) struct ResendArguments {
+    /// Only this id
+    #[arg(value_name = "ID", conflicts_with = "id")]
+    message: Option<String>,
     /// First published at or after this time: 2030-01-31T09:00:00Z, or 2h for two hours ago
     #[arg(long, value_name = "TIME")]
     pub(crate) from: Option<String>,
@@ -47,9 +50,9 @@ pub(crate) struct ResendArguments {
     /// Only this key
     #[arg(long)]
     pub(crate) key: Option<String>,
-    /// Only this id
+    /// The same as ID
     #[arg(long)]
-    pub(crate) id: Option<String>,
+    id: Option<String>,
     /// Run this subscriber's handler again, and send the messages nowhere else
     #[arg(long, value_name = "NAME")]
     pub(crate) subscriber: Option<String>,
@@ -65,6 +68,12 @@ pub(crate) struct ResendArguments {
     /// Confirm that consumers will receive these messages again
     #[arg(long)]
     pub(crate) yes: bool,
+}
+
+impl ResendArguments {
+    pub(crate) fn id(&self) -> Option<&String> {
+        self.message.as_ref().or(self.id.as_ref())
+    }
 }
 
 /// `sendoff tail`.

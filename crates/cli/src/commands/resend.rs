@@ -19,7 +19,7 @@ pub(crate) async fn run(
     format: Format,
 ) -> CommandResult {
     let wanted = wanted(&Selection {
-        id: arguments.id.clone(),
+        id: arguments.id().cloned(),
         from: arguments.from.clone(),
         to: arguments.to.clone(),
         topic: arguments.topic.clone(),
@@ -60,7 +60,7 @@ pub(crate) async fn run(
         );
     };
     let progress = *resend.progress();
-    if let (true, 0, Some(id)) = (is_whole, progress.wanted, &arguments.id) {
+    if let (true, 0, Some(id)) = (is_whole, progress.wanted, arguments.id()) {
         return Err(not_retained(id, arguments.subscriber.as_deref()).subject(&store.shown).into());
     }
     let at_limit = arguments.limit.is_some_and(|limit| progress.wanted >= limit);

@@ -179,7 +179,7 @@ fn a_resend_reaches_a_new_subscriber_and_is_a_duplicate_for_the_old_one() {
         );
         await_counts(folder, &[("pending", 0)]);
         let mut email = Application::start_with(folder, &json!({ "name": "email" }));
-        run(folder, "messages resend --id a1 --yes");
+        run(folder, "messages resend a1 --yes");
         assert_eq!(email.answer("applied"), "a1");
         until("it is reported", || billing.relay.err().contains(r#""event":"duplicate""#));
     });
@@ -225,4 +225,20 @@ fn the_sweep_frees_a_key_whose_first_delivery_was_deleted_by_hand() {
         folder.sql("DELETE FROM sendoff_outbox_delivery WHERE id = 'a1'");
         assert_eq!(Application::start(folder).answer("applied"), "a2");
     });
+}
+
+#[test]
+fn a_misspelt_subscriber_or_state_gets_a_hint() {
+    let folder = Folder::with_store();
+    Application::start(&folder).stop();
+
+    for (name, has_hint) in [("biling", true), ("billing", false), ("billing:give-up", false)] {
+        let output = folder.run(&["messages", "retry", "--subscriber", name, "--yes"]).ok();
+        assert_eq!(output.out.contains("no subscriber is named"), has_hint, "{output:?}");
+    }
+
+    let error = folder.run(&["messages", "list", "--state", "failed"]).err;
+    for state in ["quarantined", "published", "running", "ended", "superseded"] {
+        assert!(error.contains(state), "{error}");
+    }
 }

@@ -2,6 +2,7 @@
 
 use sendoff::Error;
 use sendoff::server::operations::messages::{self, Affected, Changed, Selection};
+use sendoff::store::delivery::GiveUp;
 use sendoff::store::{ActionOutcome, MessageAction, Place};
 use serde_json::json;
 
@@ -46,9 +47,26 @@ pub(super) async fn run(
     }
     let mut value = json!(result);
     (value["action"], value["dry_run"]) = (json!(action), json!(arguments.dry_run));
-    let text = text(action, &result, arguments.dry_run) + &next(action, &selection, &result);
+
+    let mut text = text(action, &result, arguments.dry_run) + &next(action, &selection, &result);
+    if let Some(name) = &selection.subscriber
+        && result.matched == 0
+    {
+        text.extend(unknown_subscriber(store, name).await);
+    }
+
     format.answer(&value, &text)?;
     Ok(if arguments.dry_run { Exit::Done } else { exit(&selection, &result) })
+}
+
+/// A hint for a name that is probably misspelt. It is no error, because a script may repeat a clean-up.
+async fn unknown_subscriber(store: &Store, name: &str) -> Option<String> {
+    let registered = store.deliveries().ok()?.subscribers().await.ok()?;
+    let owner = name.strip_suffix(GiveUp::SUFFIX).unwrap_or(name);
+
+    let is_unknown = !registered.topics.contains_key(owner);
+    is_unknown
+        .then(|| format!("no subscriber is named {name:?}; `sendoff subscribers` lists them\n"))
 }
 
 /// Retries one subscriber's quarantined deliveries.

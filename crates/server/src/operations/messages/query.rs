@@ -115,7 +115,7 @@ impl MessageQuery {
             filter.running = Some(true);
         } else {
             filter.running = self.omits_running.then_some(false);
-            filter.state = self.state.as_deref().map(str::parse).transpose()?;
+            filter.state = self.state.as_deref().map(parse_state).transpose()?;
         }
         // Stores that predate `state` read this field.
         filter.quarantined = filter.only_state() == Some(Place::Quarantined);
@@ -124,6 +124,17 @@ impl MessageQuery {
         }
         Ok(filter)
     }
+}
+
+/// The store's own advice lacks the states that only a list has.
+fn parse_state(text: &str) -> Result<Place> {
+    text.parse().map_err(|error: Error| {
+        error.advice(format!(
+            "use one of {}; a list also takes {PUBLISHED}, {RUNNING}, {ENDED}, {}",
+            Place::UNPUBLISHED.map(Place::name).join(", "),
+            EndedDelivery::OUTCOMES.join(", ")
+        ))
+    })
 }
 
 pub(super) fn in_range(name: &str, value: u32, max: u32) -> Result<u32> {
