@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::program::folder::{Folder, Process, until};
 use crate::program::http::{log_in, text_with};
 use crate::program::monitoring::listening_port;
+use crate::program::serve::Server;
 use crate::program::stores::on_each;
 
 pub(crate) const TOKEN: &str = "a-read-only-token-of-the-tests";
@@ -134,6 +135,32 @@ fn the_console_links_a_batch_to_its_deliveries() {
         assert!(page.contains(shown), "{shown}: {page}");
     }
     assert!(!page.contains("/messages?id=a2"), "it has no header");
+}
+
+#[test]
+fn a_member_that_ends_after_its_batch_has_a_late_outcome_everywhere() {
+    let folder = Folder::with_store();
+    let mut application = Application::start(&folder);
+    folder.create("b", &["a1"], &[]);
+    run(&folder, "send --source shop --topic orders.placed --header sendoff-batch=b --id a1 x");
+    application.answer("rejected");
+
+    let results = || folder.run(&["barrier", "results", "b"]).ok().out;
+    until("the member has failed", || results().contains("failed"));
+    assert!(!results().contains("late"));
+
+    run(&folder, "messages retry a1 --yes");
+    application.answer("applied");
+    until("its success shows", || results().contains("late: ok"));
+
+    let served = Server::start(&folder, &[]).ok("GET", "/v1/barriers/b/results", "", 200);
+    for member in [&served["members"][0], &run(&folder, "barrier results b")["members"][0]] {
+        assert_eq!([&member["ok"], &member["late"]["ok"]], [false, true], "{member}");
+    }
+
+    let port = listening_port(&application.relay);
+    let page = text_with(port, "/console/barriers?id=b", &log_in(port, TOKEN));
+    assert!(page.contains("Late: ok"), "{page}");
 }
 
 #[test]

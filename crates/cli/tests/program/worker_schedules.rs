@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::program::folder::{Folder, until};
 use crate::program::http::{log_in, request_with, text, text_with};
 use crate::program::monitoring::listening_port;
-use crate::program::worker::{Application, run, start};
+use crate::program::worker::{Application, configure, run, start};
 
 const OPERATOR: &str = "an-operator-token-of-the-tests";
 /// So rare that no tick comes by itself.
@@ -67,6 +67,23 @@ fn an_operator_sees_a_schedule_and_runs_it_now() {
     }
     let overdue = "sendoff_schedule_overdue_seconds{subscriber=\"report\"} ";
     until("it has gauges", || text(port, "/metrics").contains(overdue));
+}
+
+#[test]
+fn a_worker_with_schedules_off_makes_no_tick() {
+    let folder = Folder::with_store();
+    let every_second =
+        json!({ "protocol": 3, "name": "report", "topics": [], "schedule": { "every_ms": 1_000 } });
+
+    configure(&folder, "relay.schedules = 'off'");
+    let staging = Application::start_with(&folder, &every_second);
+    std::thread::sleep(std::time::Duration::from_millis(1_500));
+    assert!(!staging.relay.out().contains("$sendoff.tick"), "{}", staging.relay.out());
+    staging.stop();
+
+    configure(&folder, "");
+    let mut production = Application::start_with(&folder, &every_second);
+    assert_eq!(production.handle("applied")["topic"], "$sendoff.tick");
 }
 
 #[test]
