@@ -2,7 +2,8 @@
 
 import json
 import time
-from contextlib import nullcontext
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, nullcontext
 from datetime import timedelta
 from itertools import repeat
 
@@ -257,6 +258,23 @@ def test_add_once_sorts_its_ids_but_keeps_the_order_of_a_key(shop):
     added = commit(shop, barrier.add_once, "b", [*rows(4, 3, key="k"), *rows(2, 1, 2)])
     assert added == ["4", "3", "2", "1"]
     assert [message.id for message in sent(shop.store.connection) if message.topic == "row"] == ["1", "2", "4", "3"]
+
+
+@each_database
+def test_concurrent_calls_of_add_once_add_each_id_once(shop):
+    commit(shop, barrier.fan_out, "b", [], sealed=False)
+    ids = sorted(map(str, range(50)))
+
+    def add(ids):
+        with closing(drivers.plain_connection(shop.store.url)) as connection, closing(connection.cursor()) as cursor:
+            cursor.execute("BEGIN IMMEDIATE" if shop.driver.dialect == "sqlite" else "BEGIN")
+            added = barrier.add_once(connection, "b", rows(*ids))
+            cursor.execute("COMMIT")
+            return added
+
+    with ThreadPoolExecutor() as threads:
+        forwards, backwards = threads.map(add, [ids, ids[::-1]])
+    assert sorted(forwards + backwards) == ids
 
 
 @each_kind
