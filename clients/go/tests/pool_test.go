@@ -45,8 +45,11 @@ func TestTheRelayFollowsThePoolsPassword(t *testing.T) {
 	equal(t, eventually(worker.Ready), true)
 
 	a.column("ALTER ROLE shop PASSWORD 'rotated'")
-	a.column("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'shop'")
-	equal(t, eventually(func() bool { return !worker.Ready() }), true)
+	equal(t, eventually(func() bool {
+		// A login that began before the rotation can finish after it, so ending the sessions once is not enough.
+		a.column("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'shop'")
+		return !worker.Ready()
+	}), true)
 	password.Store("rotated")
 	a.send("m")
 	a.await("SELECT name FROM effects", "m")
