@@ -60,7 +60,8 @@ pub(crate) async fn run(
         );
     };
     let progress = *resend.progress();
-    if let (true, 0, Some(id)) = (is_whole, progress.wanted, arguments.id()) {
+    let found_nothing = is_whole && progress.wanted == 0;
+    if found_nothing && let Some(id) = arguments.id() {
         return Err(not_retained(id, arguments.subscriber.as_deref()).subject(&store.shown).into());
     }
     let at_limit = arguments.limit.is_some_and(|limit| progress.wanted >= limit);
