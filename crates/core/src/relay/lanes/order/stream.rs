@@ -118,6 +118,11 @@ impl Window {
         self.streams.expect(key, Some(Instant::now() + STARTS_WITHIN));
     }
 
+    /// Whether the row has failed before, and its key's next row could start a stream.
+    pub(crate) fn can_stream_after_retry(&self, seq: i64) -> bool {
+        self.streams.enabled && self.entries.get(&seq).is_some_and(|entry| entry.attempts > 0)
+    }
+
     /// The last seq that the key's stream has buffered.
     pub(crate) fn streamed_to(&self, key: &str) -> Option<i64> {
         self.streams.open.get(key).map(|stream| stream.after).or_else(|| {

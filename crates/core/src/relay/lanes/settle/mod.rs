@@ -3,6 +3,7 @@
 
 mod rejected;
 
+use std::borrow::Cow;
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use super::tables::Tables;
 use super::watermark::Lanes;
 use crate::error::{Error, ErrorKind, Result, Retry};
 use crate::relay::Parts;
+use crate::relay::bounds::bound;
 use crate::relay::limit::{Limit, STORE_BUDGET};
 use crate::relay::report::Report;
 use crate::store::{Outcome, PublishResult, Settled};
@@ -31,6 +33,11 @@ const LOCK_WAIT: Duration = Duration::from_millis(500);
 /// The same while rows are known to be locked, when each wait delays the other results.
 const LOCK_WAIT_SHORT: Duration = Duration::from_millis(10);
 
+/// A key's next failure would hold its released rows again. So after a release of more than this many rows a key,
+/// retried keys are streamed for [`STREAM_FOR`] instead.
+const LARGE_RELEASE: usize = 256;
+const STREAM_FOR: Duration = Duration::from_secs(600);
+
 pub(super) struct Settler {
     parts: Arc<Parts>,
     queue: VecDeque<Decided>,
@@ -45,6 +52,8 @@ pub(super) struct Settler {
     failures: u32,
     rows: Limit,
     not_before: Instant,
+    /// Until when a successful retry promotes its key's next row, which starts a stream.
+    streams_until: Instant,
 }
 
 /// A finished call.
@@ -81,6 +90,13 @@ fn batch_len(queue: &VecDeque<Decided>, max: usize, window: &Window) -> usize {
     replaces.map_or(max.min(queue.len()), |replaces| replaces.max(hold))
 }
 
+/// The indexes of the results whose keys could be streamed instead of released.
+fn retried_blockers(batch: &[Decided], window: &Window) -> Vec<usize> {
+    let can_stream =
+        |result: &PublishResult| releases(result) && window.can_stream_after_retry(result.seq);
+    (0..batch.len()).filter(|index| can_stream(&batch[*index].result)).collect()
+}
+
 impl Settler {
     pub(super) fn new(parts: &Arc<Parts>, now: Instant) -> Self {
         Self {
@@ -94,6 +110,7 @@ impl Settler {
             failures: 0,
             rows: Limit::default(),
             not_before: now,
+            streams_until: now,
         }
     }
 
@@ -167,14 +184,16 @@ impl Settler {
             self.not_before = now + LINGER;
             return None;
         }
-        let batch = queue.drain(..count).collect();
+        let batch = Vec::from_iter(queue.drain(..count));
+        let streamed =
+            if now < self.streams_until { retried_blockers(&batch, window) } else { Vec::new() };
         (self.is_running, self.is_retrying, self.is_lowering_floors) =
             (true, retries, lowers_floors);
         if !retries {
             self.since = now;
         }
         self.parts.progress.settlements(1);
-        Some(write(Arc::clone(&self.parts), batch, lock_wait))
+        Some(write(Arc::clone(&self.parts), batch, streamed, lock_wait))
     }
 
     /// `None` if the store works, but the batch has to be tried again. A relay that `is_leaving`
@@ -194,7 +213,12 @@ impl Settler {
                 if self.is_retrying {
                     self.rejected.accepted(batch.len());
                 }
-                // Ignore `settled.released`: an attempt whose response was lost may have done that.
+                let keys = batch.iter().filter(|decided| releases(&decided.result)).count();
+                if settled.released > (keys * bound(LARGE_RELEASE)) as u64 {
+                    self.streams_until = now + STREAM_FOR;
+                }
+
+                // The floors ignore `settled.released`: an attempt whose response was lost may have released rows.
                 let (rows, released) = (batch.len(), lower_floors(&batch, lanes, window));
                 let due_at = self.record(batch, settled, window).map(|after| now + after);
                 Ok(Some(Written { rows, released, due_at }))
@@ -287,7 +311,14 @@ fn abandon(result: &PublishResult, window: &mut Window) {
     window.rewind(result.lane, Rewind::Key);
 }
 
-async fn write(parts: Arc<Parts>, mut batch: Vec<Decided>, lock_wait: Duration) -> Settlement {
+/// The results at the indexes in `streamed` promote a row in place of their release. Any store may do that by
+/// itself, so the returned batch still has them as releases.
+async fn write(
+    parts: Arc<Parts>,
+    mut batch: Vec<Decided>,
+    streamed: Vec<usize>,
+    lock_wait: Duration,
+) -> Settlement {
     let started = Instant::now();
     let history: Vec<_> = batch.iter_mut().filter_map(|one| Some(*one.failure.take()?)).collect();
     if !history.is_empty()
@@ -297,11 +328,17 @@ async fn write(parts: Arc<Parts>, mut batch: Vec<Decided>, lock_wait: Duration) 
     }
     let (results, reports): (Vec<_>, Vec<_>) =
         batch.into_iter().map(|one| (one.result, one.report)).unzip();
+
+    let mut stored = Cow::Borrowed(results.as_slice());
+    for index in streamed {
+        stored.to_mut()[index].outcome = Outcome::Published { releases: false };
+    }
+
     let settle = async {
         if parts.routes.resolves_members {
             Box::pin(parts.resolve_members(&results)).await?;
         }
-        parts.store.try_settle(&parts.id, &results, lock_wait).await
+        parts.store.try_settle(&parts.id, &stored, lock_wait).await
     };
     let result = settle.await;
     let batch = results.into_iter().zip(reports);
