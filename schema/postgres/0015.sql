@@ -220,6 +220,76 @@ BEGIN
         EXECUTE format('GRANT EXECUTE ON FUNCTION sendoff.outbox_forget_subscriber TO %s', grantee);
     END LOOP;
 END $$;
+-- A line has no delivery at or below any of its floors. Searches start at the highest, and so skip the dead rows
+-- that an open snapshot keeps. Rows are never updated, because that would leave dead rows here too. Any may be deleted.
+CREATE TABLE IF NOT EXISTS sendoff.outbox_floor (
+    seq       bigint NOT NULL PRIMARY KEY,
+    line      bigint NOT NULL,
+    raised_at bigint NOT NULL
+) WITH (vacuum_truncate = false);
+-- The condition limits the index to the queries that name a line.
+CREATE INDEX IF NOT EXISTS outbox_floor_line ON sendoff.outbox_floor (line, seq) WHERE line IS NOT NULL;
+
+-- After a restore or TRUNCATE the sequence may issue its numbers again, and a floor would hide the new deliveries.
+CREATE OR REPLACE FUNCTION sendoff.outbox_lower_floors() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+BEGIN
+    DELETE FROM sendoff.outbox_floor f
+     WHERE f.seq > (SELECT coalesce(pg_sequence_last_value(to_regclass('sendoff.outbox_delivery_seq_seq')), 0));
+    RETURN NULL;
+END $$;
+CREATE OR REPLACE TRIGGER outbox_lower_floors BEFORE INSERT ON sendoff.outbox_delivery
+    FOR EACH STATEMENT EXECUTE FUNCTION sendoff.outbox_lower_floors();
+
+-- Existing roles get what they need without another `roles` command.
+DO $$
+DECLARE
+    g record;
+BEGIN
+    FOR g IN
+        SELECT v.privilege_type, a.grantee::regrole AS grantee
+          FROM (VALUES ('outbox_delivery', 'SELECT'), ('outbox_worker', 'INSERT'), ('outbox_outcome', 'DELETE')) AS v (object, privilege_type)
+          JOIN pg_catalog.pg_class c ON c.relnamespace = to_regnamespace('sendoff') AND c.relname = v.object
+          JOIN aclexplode(c.relacl) AS a ON a.privilege_type = v.privilege_type AND a.grantee <> 0
+    LOOP
+        EXECUTE format('GRANT %s ON sendoff.outbox_floor TO %s', g.privilege_type, g.grantee);
+    END LOOP;
+END $$;
+-- Runs while a sender commits. Commits that notify wait for each other, so the advisory lock lets only one do that.
+-- A notification would fail a prepared transaction, and could fail a commit that has a lock timeout or finds the queue full.
+CREATE OR REPLACE FUNCTION sendoff.outbox_wake() RETURNS trigger LANGUAGE plpgsql AS $$
+DECLARE
+    ignored boolean;
+BEGIN
+    IF current_setting('max_prepared_transactions') = '0' AND current_setting('lock_timeout') = '0'
+       AND pg_try_advisory_xact_lock(7236834120711234199) AND pg_notification_queue_usage() < 0.01 THEN
+        -- Unlike PERFORM, an assignment starts no query.
+        ignored := pg_notify(TG_TABLE_SCHEMA || '_outbox', 'sent') IS NULL;
+    END IF;
+    RETURN NEW;
+END $$;
+
+-- The trigger is the setting, so that it costs nothing while it is off. It is deferred, because a slow
+-- transaction would otherwise hold the advisory lock and keep all others from notifying.
+CREATE OR REPLACE FUNCTION sendoff.wake_on_send(enabled boolean) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '500ms' AS $$
+DECLARE
+    is_on boolean := EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = to_regclass('sendoff.outbox') AND t.tgname = 'outbox_wake');
+BEGIN
+    IF enabled AND current_setting('max_prepared_transactions') <> '0' THEN
+        RAISE WARNING 'sends will wake no relay while max_prepared_transactions is above 0';
+    END IF;
+
+    IF enabled AND NOT is_on THEN
+        CREATE CONSTRAINT TRIGGER outbox_wake AFTER INSERT ON sendoff.outbox INITIALLY DEFERRED
+            FOR EACH ROW EXECUTE FUNCTION sendoff.outbox_wake();
+    ELSIF is_on AND NOT enabled THEN
+        DROP TRIGGER IF EXISTS outbox_wake ON sendoff.outbox;
+    END IF;
+EXCEPTION
+    -- Several replicas may turn it on at once.
+    WHEN duplicate_object THEN NULL;
+END $$;
 
 DO $$ DECLARE f regprocedure; who text; BEGIN
     FOR f, who IN SELECT p.oid, coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC')
@@ -244,7 +314,8 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
             'delivery_is_running', 'outbox_has_copies', 'outbox_forget_subscriber', 'outbox_refuse_old_relay', 'barrier_wait_longer',
             'barrier_extend', 'barrier_report', 'barrier_apply', 'barrier_name_text', 'barrier_is_batch',
             'barrier_renew', 'barrier_late', 'barrier_expire_with_parent', 'barrier_answered_by', 'barrier_abort',
-            'barrier_guard', 'barrier_ascend', 'index_roots()']::text[]
+            'barrier_guard', 'barrier_ascend', 'outbox_lower_floors', 'outbox_wake', 'wake_on_send',
+            'index_roots()']::text[]
         AND pg_has_role(p.proowner, 'USAGE') AND current_setting('transaction_read_only') = 'off'
         AND (a.grantee = 0 AND a.ordinality = 1 AND p.proname NOT IN ('send', 'send_json', 'send_text', 'replace_on_copy')
              OR a.grantee <> p.proowner AND p.proname = 'record_keys')
@@ -255,7 +326,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
 END $$;
 PERFORM set_config('standard_conforming_strings', caller_strings, true);
 END;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (15, '5a884ab0c7ab1756b01bf19bd44b3c3c', 2);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (15, '18f09eac167888e78b5a6cabdb83b0d4', 2);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN
@@ -288,7 +359,8 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
             'delivery_is_running', 'outbox_has_copies', 'outbox_forget_subscriber', 'outbox_refuse_old_relay', 'barrier_wait_longer',
             'barrier_extend', 'barrier_report', 'barrier_apply', 'barrier_name_text', 'barrier_is_batch',
             'barrier_renew', 'barrier_late', 'barrier_expire_with_parent', 'barrier_answered_by', 'barrier_abort',
-            'barrier_guard', 'barrier_ascend', 'index_roots()']::text[]
+            'barrier_guard', 'barrier_ascend', 'outbox_lower_floors', 'outbox_wake', 'wake_on_send',
+            'index_roots()']::text[]
         AND pg_has_role(p.proowner, 'USAGE') AND current_setting('transaction_read_only') = 'off'
         AND (a.grantee = 0 AND a.ordinality = 1 AND p.proname NOT IN ('send', 'send_json', 'send_text', 'replace_on_copy')
              OR a.grantee <> p.proowner AND p.proname = 'record_keys')

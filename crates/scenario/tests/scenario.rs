@@ -27,6 +27,8 @@ pub(crate) struct Scenario {
     pub(crate) events: Vec<(u32, Event)>,
     /// For how many further beats the handlers misbehave.
     pub(crate) aftermath: u32,
+    /// Only PostgreSQL has this option.
+    pub(crate) wakes_on_send: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -97,6 +99,7 @@ impl Scenario {
             concurrency: swarm.pick(&[1, 2, 4]),
             features: half(&mut swarm.rng),
             aftermath: if swarm.plight.is_some() { 20 } else { swarm.pick(&[0, 8]) },
+            wakes_on_send: seed.is_multiple_of(2),
             versions,
             events,
         }

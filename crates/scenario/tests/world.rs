@@ -40,6 +40,10 @@ impl World {
         let database = Database::create(backend, &clock).await;
         let store = database.open();
         store.admin().migrate().await.unwrap();
+        if let Database::Postgres(_, pool) = &database {
+            let set = sqlx::query("SELECT sendoff.wake_on_send($1)").bind(scenario.wakes_on_send);
+            set.execute(pool).await.unwrap();
+        }
 
         let deliveries = store.deliveries().unwrap();
         let kept_for = if scenario.has(Feature::NoOutcomes) { Duration::ZERO } else { RETENTION };

@@ -320,12 +320,21 @@ CREATE INDEX outbox_delivery_line ON sendoff.outbox_delivery USING btree (line, 
 CREATE INDEX outbox_delivery_ready ON sendoff.outbox_delivery USING btree (queue, ready_at, seq) WHERE ready_at IS NOT NULL;
 CREATE INDEX outbox_delivery_state ON sendoff.outbox_delivery USING btree (state, seq) WHERE state IS NOT NULL;
 CREATE INDEX outbox_delivery_subscriber ON sendoff.outbox_delivery USING btree (state, subscriber, seq) WHERE subscriber IS NOT NULL;
+CREATE TRIGGER outbox_lower_floors BEFORE INSERT ON sendoff.outbox_delivery FOR EACH STATEMENT EXECUTE FUNCTION sendoff.outbox_lower_floors();
 
 CREATE TABLE sendoff.outbox_fanned_out (
     seq bigint NOT NULL,
     created_at bigint NOT NULL,
     CONSTRAINT outbox_fanned_out_pkey PRIMARY KEY (seq, created_at)
 ) WITH (autovacuum_vacuum_scale_factor=0.02, autovacuum_vacuum_threshold=10000, vacuum_truncate=false);
+
+CREATE TABLE sendoff.outbox_floor (
+    seq bigint NOT NULL,
+    line bigint NOT NULL,
+    raised_at bigint NOT NULL,
+    CONSTRAINT outbox_floor_pkey PRIMARY KEY (seq)
+) WITH (vacuum_truncate=false);
+CREATE INDEX outbox_floor_line ON sendoff.outbox_floor USING btree (line, seq) WHERE line IS NOT NULL;
 
 CREATE TABLE sendoff.outbox_outcome (
     seq bigint NOT NULL,
@@ -3056,6 +3065,19 @@ BEGIN
                     WHERE i.tenant = '$sendoff.subscribers' AND i.expires_at IS NULL AND i.value LIKE '%}');
 END $function$;
 
+CREATE OR REPLACE FUNCTION sendoff.outbox_lower_floors()
+ RETURNS trigger
+ LANGUAGE plpgsql
+ SECURITY DEFINER
+ SET search_path TO 'pg_catalog', 'pg_temp'
+ SET enable_seqscan TO 'off'
+AS $function$
+BEGIN
+    DELETE FROM sendoff.outbox_floor f
+     WHERE f.seq > (SELECT coalesce(pg_sequence_last_value(to_regclass('sendoff.outbox_delivery_seq_seq')), 0));
+    RETURN NULL;
+END $function$;
+
 CREATE OR REPLACE FUNCTION sendoff.outbox_refuse_old_relay()
  RETURNS trigger
  LANGUAGE plpgsql
@@ -3066,6 +3088,21 @@ BEGIN
     IF EXISTS (SELECT FROM sendoff.item i JOIN sendoff.outbox_subscriber s ON i.key = convert_to(s.name, 'UTF8')
                 WHERE i.tenant = '$sendoff.subscribers') THEN
         RAISE 'the outbox has subscribers, so relays need Sendoff 0.1.4 or later';
+    END IF;
+    RETURN NEW;
+END $function$;
+
+CREATE OR REPLACE FUNCTION sendoff.outbox_wake()
+ RETURNS trigger
+ LANGUAGE plpgsql
+AS $function$
+DECLARE
+    ignored boolean;
+BEGIN
+    IF current_setting('max_prepared_transactions') = '0' AND current_setting('lock_timeout') = '0'
+       AND pg_try_advisory_xact_lock(7236834120711234199) AND pg_notification_queue_usage() < 0.01 THEN
+        -- Unlike PERFORM, an assignment starts no query.
+        ignored := pg_notify(TG_TABLE_SCHEMA || '_outbox', 'sent') IS NULL;
     END IF;
     RETURN NEW;
 END $function$;
@@ -3218,3 +3255,27 @@ BEGIN
     RETURN NEW;
 END
 $function$;
+
+CREATE OR REPLACE FUNCTION sendoff.wake_on_send(enabled boolean)
+ RETURNS void
+ LANGUAGE plpgsql
+ SET search_path TO 'pg_catalog', 'pg_temp'
+ SET lock_timeout TO '500ms'
+AS $function$
+DECLARE
+    is_on boolean := EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = to_regclass('sendoff.outbox') AND t.tgname = 'outbox_wake');
+BEGIN
+    IF enabled AND current_setting('max_prepared_transactions') <> '0' THEN
+        RAISE WARNING 'sends will wake no relay while max_prepared_transactions is above 0';
+    END IF;
+
+    IF enabled AND NOT is_on THEN
+        CREATE CONSTRAINT TRIGGER outbox_wake AFTER INSERT ON sendoff.outbox INITIALLY DEFERRED
+            FOR EACH ROW EXECUTE FUNCTION sendoff.outbox_wake();
+    ELSIF is_on AND NOT enabled THEN
+        DROP TRIGGER IF EXISTS outbox_wake ON sendoff.outbox;
+    END IF;
+EXCEPTION
+    -- Several replicas may turn it on at once.
+    WHEN duplicate_object THEN NULL;
+END $function$;

@@ -15,6 +15,8 @@ use crate::store::delivery::{DeliveryRow, DeliveryStore, Exchange, Followers, Me
 /// The most lines and deliveries in one round. Other workers wait for its write.
 const LINES_MAX: usize = 16;
 const ROWS_MAX: usize = 1_000;
+/// An exchange claims no further line once it has claimed this much.
+const CLAIMED_BYTES_MAX: usize = 4 << 20;
 
 /// The claimed first delivery of a line.
 pub(super) struct Head {
@@ -28,8 +30,8 @@ pub(super) struct Head {
 /// A line that has deliveries to supersede.
 pub(super) struct Outdated {
     pub(super) head: Head,
-    /// The seqs of the superseded deliveries behind the head.
-    pub(super) behind: Vec<i64>,
+    /// The seqs and sizes of the superseded deliveries behind the head.
+    pub(super) behind: Vec<(i64, usize)>,
     /// The seq of the delivery that remains.
     pub(super) newest: i64,
     /// The size of the delivery that remains.
@@ -103,7 +105,7 @@ impl Coalescer {
                 .count();
             if let Some((newest, older)) = rows[..alike].split_last() {
                 head.until.get_or_insert(last_seq);
-                let behind = older.iter().map(|one| one.seq).collect();
+                let behind = older.iter().map(|follower| (follower.seq, follower.size)).collect();
                 self.outdated.push(Outdated {
                     head,
                     behind,
@@ -119,16 +121,23 @@ impl Coalescer {
 
     /// Returns the deliveries to end, and the claims that the same exchange must make.
     pub(super) fn begin_exchange(&mut self) -> Option<(Vec<Outdated>, Exchange)> {
-        let largest = self.outdated.iter().map(|one| one.size).max()?;
-        self.claiming
-            .extend(self.outdated.iter().filter_map(|one| one.head.row.line.zip(one.head.until)));
+        let mut lines = Vec::new();
+        let mut bytes = 0;
+        while bytes < CLAIMED_BYTES_MAX && !self.outdated.is_empty() {
+            let line = self.outdated.remove(0);
+            bytes += line.size;
+            self.claiming.extend(line.head.row.line.zip(line.head.until));
+            lines.push(line);
+        }
+
+        let largest = lines.iter().map(|line| line.size).max()?;
         let plan = Exchange {
             successors: self.claiming.keys().copied().collect(),
             // A delivery that did not fit would start over, and a key with large messages could starve.
             bytes_max: largest.saturating_mul(self.claiming.len()),
             ..Exchange::default()
         };
-        Some((std::mem::take(&mut self.outdated), plan))
+        Some((lines, plan))
     }
 
     pub(super) fn end_exchange(&mut self) {
@@ -207,6 +216,30 @@ mod tests {
         assert!(coalescer.has_chosen(&row(10, 2)));
         assert!(coalescer.may_be_outdated(&row(10, 4)));
         assert!(!coalescer.may_be_outdated(&row(10, 5)));
+    }
+
+    #[test]
+    fn large_messages_are_claimed_in_several_exchanges() {
+        for (size, lines_per_exchange) in
+            [(CLAIMED_BYTES_MAX - 1, vec![2]), (CLAIMED_BYTES_MAX, vec![1, 1])]
+        {
+            let mut coalescer = Coalescer::default();
+            let mut found = Vec::new();
+            for line in [10, 20] {
+                coalescer.add(0, row(line, 1), message());
+                found.extend(followers("changed", true));
+            }
+            found[0].rows[0].size = size;
+            assert!(begins_read(&mut coalescer));
+            coalescer.end_read(found);
+
+            let mut claimed = Vec::new();
+            while let Some((_, plan)) = coalescer.begin_exchange() {
+                claimed.push(plan.successors.len());
+                coalescer.end_exchange();
+            }
+            assert_eq!(claimed, lines_per_exchange);
+        }
     }
 
     #[test]

@@ -71,6 +71,8 @@ pub(super) async fn run(
 ) {
     let _ready = setup.readiness.receiving();
     let (mut engine, mut stop) = (Engine::new(setup, Instant::now()), pin!(stop.fuse()));
+    let mut news = setup.deliveries.news();
+
     while let Some(deadline) = engine.advance(Instant::now()) {
         tokio::select! {
             biased;
@@ -80,6 +82,10 @@ pub(super) async fn run(
             }
             Some(arrival) = arrivals.recv() => engine.on_arrival(arrival),
             Some((id, result)) = engine.handlers.next() => engine.on_handled(id, &result, Instant::now()),
+            () = &mut news => {
+                news = setup.deliveries.news();
+                engine.poller.wake();
+            }
             () = sleep_until(deadline) => {}
         }
         if cfg!(debug_assertions) {
@@ -88,6 +94,10 @@ pub(super) async fn run(
         // Handlers and stores that never wait must not starve the relay, which shares this task.
         tokio::task::coop::consume_budget().await;
     }
+
+    engine.calls.clear();
+    engine.results.retry_blocked().await;
+
     let report = engine.heartbeat.report(&engine.slots, Instant::now());
     drop((engine, arrivals));
     // Ends the lease at once. If this fails, the lease expires.
@@ -207,8 +217,9 @@ impl Engine {
 
             let line = row.line;
             let unclaimed = |seq| DeliveryRow { seq, line, ..DeliveryRow::default() };
-            for seq in behind {
-                self.results.add(&unclaimed(seq), Transition::Supersede, now);
+            for (seq, size) in behind {
+                let superseded = DeliveryRow { body_bytes: size as u64, ..unclaimed(seq) };
+                self.results.add(&superseded, Transition::Supersede, now);
             }
 
             if decide::leaves_inheritance(&self.setup.subscribers[subscriber], &row) {

@@ -21,6 +21,10 @@ pub(super) struct Poller {
     setup: Arc<Setup>,
     /// When the next poll is due. `None` while a poll is running.
     pub(super) next: Option<Instant>,
+    /// The earliest time to which a wake-up brings the next poll forward.
+    not_before: Instant,
+    /// A wake-up has arrived since the latest poll began.
+    is_woken: bool,
     pace: Pace,
 }
 
@@ -33,11 +37,19 @@ pub(super) struct Polled {
 
 impl Poller {
     pub(super) fn new(setup: &Arc<Setup>, now: Instant) -> Self {
-        Self { setup: Arc::clone(setup), next: Some(now), pace: Pace::default() }
+        Self {
+            setup: Arc::clone(setup),
+            next: Some(now),
+            not_before: now,
+            is_woken: false,
+            pace: Pace::default(),
+        }
     }
 
     pub(super) fn begin(&mut self, now: Instant) -> impl Future<Output = Result<Polled>> + use<> {
         self.next = None;
+        self.is_woken = false;
+
         let store = Arc::clone(&self.setup.deliveries);
         async move {
             let queues = store.queues().await?;
@@ -51,7 +63,8 @@ impl Poller {
     }
 
     pub(super) fn failed(&mut self, now: Instant) {
-        self.next = Some(now + POLL_MAX);
+        self.not_before = now + POLL_MAX;
+        self.next = Some(self.not_before);
     }
 
     /// Schedules the next poll. Polls get quicker while they keep finding work.
@@ -71,9 +84,21 @@ impl Poller {
         // The jitter keeps replicas that started together from polling in step.
         let interval = interval.min(POLL_MAX).mul_f64(0.9 + 0.1 * fastrand::f64());
         let took = now - polled.began_at;
-        let delay = self.pace.delay(now, took, interval).min(due_in);
+        let delay = if self.is_woken {
+            Duration::ZERO
+        } else {
+            self.pace.delay(now, took, interval).min(due_in)
+        };
+
         // An old snapshot makes polls slow, and they must not crowd out the work.
-        self.next = Some(now + delay.max(took * 5).min(POLL_MAX));
+        self.not_before = now + (took * 5).min(POLL_MAX);
+        self.next = Some(self.not_before.max(now + delay));
+    }
+
+    /// Notes that another process has made deliveries, which a running poll may not see.
+    pub(super) fn wake(&mut self) {
+        self.is_woken = true;
+        self.hasten(self.not_before);
     }
 
     /// Brings the next poll forward, unless one is running.

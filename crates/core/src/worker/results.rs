@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::decide::Decision;
 use super::setup::Setup;
@@ -22,6 +22,9 @@ const BYTES_MAX: usize = 4 << 20;
 
 const STORE_BACKOFF: Backoff =
     Backoff { first: Duration::from_millis(50), max: Duration::from_secs(1) };
+
+/// How long a stopping worker waits for its last write of results whose rows were locked.
+const LAST_WRITE_WITHIN: Duration = Duration::from_millis(500);
 
 /// A line's turn ends after this many deliveries or this time, so that other keys and workers get theirs.
 const TURN_DELIVERIES_MAX: u32 = 16;
@@ -251,6 +254,20 @@ impl Results {
         }
         self.setup.progress.read(claims.rows.len() as u64);
         stored.iter().filter_map(|update| self.close(update)).min()
+    }
+
+    /// Tries the blocked results once more before the worker exits. Their locks may have ended during the backoff.
+    pub(super) async fn retry_blocked(&mut self) {
+        if self.blocked.is_empty() || self.running.is_some() {
+            return;
+        }
+
+        let now = Instant::now();
+        self.blocked_retry.not_before = now;
+        if let Ok(mut call) = timeout(LAST_WRITE_WITHIN, self.begin(Exchange::default(), now)).await
+        {
+            self.ended(&mut call, Instant::now());
+        }
     }
 
     fn block(&mut self, result: Unstored) {

@@ -173,15 +173,24 @@ const OF_SUBSCRIBER: [OfSubscriber; 13] = [
     (gauge("sendoff_subscriber_running_deliveries", "Deliveries being handled."), |s| {
         s.running() as f64
     }),
-    (gauge("sendoff_subscriber_waiting_deliveries", "Deliveries that have not started."), |s| {
-        s.waiting as f64
-    }),
-    (gauge("sendoff_subscriber_retrying_deliveries", "Retrying deliveries."), |s| {
-        s.retrying as f64
-    }),
-    (gauge("sendoff_subscriber_quarantined_deliveries", "Quarantined deliveries."), |s| {
-        s.quarantined as f64
-    }),
+    (
+        gauge(
+            "sendoff_subscriber_waiting_deliveries",
+            "Deliveries that have not started; capped at 100000.",
+        ),
+        |s| s.waiting as f64,
+    ),
+    (
+        gauge("sendoff_subscriber_retrying_deliveries", "Retrying deliveries; capped at 100000."),
+        |s| s.retrying as f64,
+    ),
+    (
+        gauge(
+            "sendoff_subscriber_quarantined_deliveries",
+            "Quarantined deliveries; capped at 100000.",
+        ),
+        |s| s.quarantined as f64,
+    ),
     (
         gauge(
             "sendoff_subscriber_oldest_wait_seconds",

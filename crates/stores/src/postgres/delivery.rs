@@ -10,6 +10,8 @@ use tokio_postgres::Row;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 
+use super::announce::Announcer;
+use super::listen::Listener;
 use super::pool::{Checkout, Pool};
 use super::session::{Connector, Use};
 use super::sql;
@@ -24,14 +26,21 @@ use crate::sql::value::{Fields, Value};
 struct Pools {
     work: Pool,
     inspect: Pool,
+    announcer: Announcer,
+    listener: Arc<Listener>,
 }
 
-pub(super) fn open(connector: &Arc<Connector>) -> Arc<Deliveries> {
+pub(super) fn open(connector: &Arc<Connector>, listener: &Arc<Listener>) -> Arc<Deliveries> {
     let work = Pool::new(connector, Use::Relay, Priority::Work);
     let inspect = Pool::new(connector, Use::Admin, Priority::Admin);
     Deliveries::new(
         Dialect::Postgres,
-        Pools { work, inspect },
+        Pools {
+            work,
+            inspect,
+            announcer: Announcer::new(connector),
+            listener: Arc::clone(listener),
+        },
         Arc::clone(&connector.has_subscribers),
     )
 }
@@ -188,6 +197,14 @@ impl Pools {
 impl Database for Pools {
     fn is_behind_pooler(&self) -> bool {
         self.work.is_behind_pooler()
+    }
+
+    fn wake_workers(&self) {
+        self.announcer.announce();
+    }
+
+    async fn woken(&self) {
+        self.listener.wake_ups().for_workers().await;
     }
 
     async fn read(&self, purpose: Purpose, queries: Vec<Statement>) -> Result<Vec<Vec<Fields>>> {

@@ -7,7 +7,6 @@ use sendoff_core::store::ReadRow;
 use sendoff_core::{Error, Result};
 
 use super::connect::{Settings, is_key_value};
-use super::listen::Listener;
 use super::session::Connector;
 use super::{Pooler, PostgresEngine, PostgresOptions, PostgresStore, PostgresWaker, SchemaName};
 use crate::Layout;
@@ -17,7 +16,7 @@ use crate::password::{PASSWORD_COMMAND, PasswordCommand};
 
 const LISTEN: Setting = Setting::new("postgres.listen", Kind::Word(&["on", "off"]))
     .default("on")
-    .help("Whether the relay uses LISTEN for wake-ups besides polling");
+    .help("Whether relays and workers use LISTEN for wake-ups besides polling");
 const LISTEN_URL: Setting = Setting::new("postgres.listen_url", Kind::Secret(check_listen_url))
     .help("Direct URL of the same database, for LISTEN when `store` is a pooler");
 const SCHEMA: Setting = Setting::new("postgres.schema", Kind::Text)
@@ -106,7 +105,7 @@ impl PostgresStore {
     /// If the URL or a value is invalid.
     pub fn from_options(url: &str, options: &Options) -> Result<Self> {
         let typed_options = PostgresOptions::from_options(options)?;
-        let mut store = Self::new(url, typed_options.clone())?;
+        let store = Self::new(url, typed_options.clone())?;
         configure(&store.connector, options)?;
 
         if let Some(listen_url) = options.text(&LISTEN_URL) {
@@ -115,7 +114,7 @@ impl PostgresStore {
                 PostgresOptions { pooler: Pooler::None, ..typed_options },
             )?;
             configure(&direct, options)?;
-            store.listener = Listener::separate(direct);
+            store.listener.connect_with(direct);
         }
         Ok(store)
     }

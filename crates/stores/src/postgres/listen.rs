@@ -5,7 +5,7 @@
 //! When the connection closes, the task listens on another and wakes the relay once, because
 //! notifications sent in the meantime were lost.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use sendoff_core::Result;
@@ -16,6 +16,7 @@ use super::error::{from_driver, timed_out};
 use super::pool::Pool;
 use super::session::{Connector, Session, Use};
 use super::sql;
+use super::wake_ups::WakeUps;
 use crate::connections::Priority;
 
 /// The delay after a failure, such as `LISTEN` on a standby.
@@ -24,38 +25,33 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]
 pub(super) struct Listener {
-    connector: Arc<Connector>,
-    /// No other call uses the connector, so nothing else reports its failures.
-    is_separate: bool,
+    shared: Arc<Connector>,
+    /// No other call uses this connector, so nothing else reports its failures.
+    separate: OnceLock<Arc<Connector>>,
     task: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Listener {
     pub(super) fn new(connector: &Arc<Connector>) -> Self {
-        Self { connector: Arc::clone(connector), is_separate: false, task: Mutex::default() }
+        Self { shared: Arc::clone(connector), separate: OnceLock::new(), task: Mutex::default() }
     }
 
-    pub(super) fn separate(connector: Connector) -> Self {
-        Self { connector: Arc::new(connector), is_separate: true, task: Mutex::default() }
+    /// Call this before the first wait.
+    pub(super) fn connect_with(&self, connector: Connector) {
+        self.separate.get_or_init(|| Arc::new(connector));
     }
 
-    /// Returns after a notification or a new connection, including one since the last return.
-    pub(super) async fn notified(&self) -> Result<()> {
-        if !self.connector.options().listen {
-            return std::future::pending().await;
-        }
-        self.ensure_task();
-        self.connector.wake.notified().await;
-        Ok(())
-    }
+    /// Starts to listen, unless that is turned off. A new connection counts as a notification.
+    pub(super) fn wake_ups(&self) -> &WakeUps {
+        let separate = self.separate.get();
+        let connector = separate.unwrap_or(&self.shared);
 
-    fn ensure_task(&self) {
         let mut task = self.task.lock().unwrap_or_else(PoisonError::into_inner);
         // The task ends with the runtime that started it, and the caller may be on another.
-        if task.as_ref().is_none_or(JoinHandle::is_finished) {
-            let connector = Arc::clone(&self.connector);
-            *task = Some(tokio::spawn(keep_listening(connector, self.is_separate)));
+        if connector.options().listen && task.as_ref().is_none_or(JoinHandle::is_finished) {
+            *task = Some(tokio::spawn(keep_listening(Arc::clone(connector), separate.is_some())));
         }
+        &connector.wake
     }
 }
 
@@ -106,7 +102,7 @@ async fn listen_once(connector: &Connector, pool: &Pool) -> Result<()> {
         );
         return std::future::pending().await;
     };
-    connector.wake.notify_one();
+    connector.wake.wake_all();
     while tokio::time::timeout(connector.options().heartbeat, ended.cancelled()).await.is_err() {
         // If the connection is in use, that call notices a failure.
         if let Some(checkout) = pool.listening(OPERATION) {

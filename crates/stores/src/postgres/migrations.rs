@@ -102,7 +102,9 @@ pub(super) const MIGRATIONS: [(u32, &str); 15] = [
         concat!(
             include_str!("migrations/0015_schedules.sql"),
             include_str!("migrations/0015_batches.sql"),
-            include_str!("migrations/0015_roles.sql")
+            include_str!("migrations/0015_roles.sql"),
+            include_str!("migrations/0015_floors.sql"),
+            include_str!("migrations/0015_wake.sql"),
         ),
     ),
 ];
@@ -192,6 +194,8 @@ pub(super) const RELATIONS: &[&str] = &[
     "outbox_outcome_subscriber",
     "outbox_outcome_retention",
     "outbox_activity",
+    "outbox_floor",
+    "outbox_floor_line",
     "barrier_result",
 ];
 
@@ -289,6 +293,9 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "barrier_abort",
     "barrier_guard",
     "barrier_ascend",
+    "outbox_lower_floors",
+    "outbox_wake",
+    "wake_on_send",
 ];
 
 pub(super) const TRIGGERS: &[&str] = &["outbox_record_keys", "zz_outbox_check"];

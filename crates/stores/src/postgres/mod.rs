@@ -12,6 +12,7 @@
 
 mod action;
 mod admin;
+mod announce;
 mod backlog;
 mod barrier;
 mod browse;
@@ -63,6 +64,7 @@ mod step_store;
 mod store;
 mod sweep;
 mod tail;
+mod wake_ups;
 mod waker;
 mod wal;
 mod wire;

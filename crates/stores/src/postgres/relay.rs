@@ -140,7 +140,8 @@ impl OutboxStore for PostgresStore {
     }
 
     async fn news(&self) -> Result<()> {
-        self.listener.notified().await
+        self.listener.wake_ups().for_relay().await;
+        Ok(())
     }
 
     async fn sweep(&self, rows_max: u32) -> Result<u64> {

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use sendoff_core::{Error, ErrorKind, Result};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_postgres::{AsyncMessage, Client, SimpleQueryMessage};
@@ -29,6 +29,7 @@ use super::options::{Pooler, PostgresOptions};
 use super::schema_name::SchemaName;
 use super::sql;
 use super::statement::{Prepared, Whole};
+use super::wake_ups::WakeUps;
 use crate::connections::{CONNECTIONS_DEFAULT, Connections, Pooled};
 
 /// The purpose of a connection, which selects its settings.
@@ -61,8 +62,8 @@ const READ_ONLY_REUSE: Duration = Duration::from_secs(2);
 pub(super) struct Connector {
     pub(super) settings: Settings,
     pub(super) connections: Arc<Connections<Session>>,
-    /// Notified when a connection receives a wake-up.
-    pub(super) wake: Arc<Notify>,
+    /// Gets the notifications of all connections.
+    pub(super) wake: Arc<WakeUps>,
     /// A fetch has seen a subscriber.
     pub(super) has_subscribers: Arc<AtomicBool>,
     primary: Mutex<Primary>,
@@ -471,7 +472,7 @@ impl Drop for Task {
 /// Runs a connection's I/O. When this returns, pending and later calls fail as closed.
 async fn drive(
     mut connection: Connection,
-    wake: Arc<Notify>,
+    wake: Arc<WakeUps>,
     read_only: Arc<AtomicBool>,
     close: oneshot::Receiver<CancellationToken>,
 ) {
@@ -485,8 +486,8 @@ async fn drive(
             message
         };
         while let Some(Ok(message)) = poll_fn(&mut poll).await {
-            if let AsyncMessage::Notification(_) = message {
-                wake.notify_one();
+            if let AsyncMessage::Notification(notification) = message {
+                wake.received(notification.payload());
             }
         }
     };

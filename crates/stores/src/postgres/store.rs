@@ -50,7 +50,7 @@ pub struct PostgresStore {
     pub(super) checks: Pool,
     pub(super) snapshots: Pool,
     pub(super) steps: Pool,
-    pub(super) listener: Listener,
+    pub(super) listener: Arc<Listener>,
     pub(super) cursor: Mutex<KeyCursor>,
     pub(super) old_snapshot: OldSnapshot,
     pub(super) barriers: Watchdog,
@@ -79,6 +79,7 @@ impl PostgresStore {
     /// not quote the URL.
     pub fn new(url: &str, options: PostgresOptions) -> Result<Self> {
         let connector = Arc::new(Connector::new(url, options)?);
+        let listener = Arc::new(Listener::new(&connector));
         Ok(Self {
             fetches: Pool::new(&connector, Use::Relay, Priority::Work),
             scans: Pool::new(&connector, Use::Scan, Priority::Work),
@@ -89,7 +90,6 @@ impl PostgresStore {
             checks: Pool::new(&connector, Use::Admin, Priority::Urgent),
             snapshots: Pool::separate(&connector, Use::Admin, SNAPSHOTS_MAX),
             steps: Pool::separate(&connector, Use::Relay, COMMITS_MAX),
-            listener: Listener::new(&connector),
             cursor: Mutex::default(),
             old_snapshot: OldSnapshot::default(),
             barriers: Watchdog::default(),
@@ -98,7 +98,8 @@ impl PostgresStore {
             roots: fetch::RootsIndex::default(),
             keys: None,
             locks: LockCache::default(),
-            deliveries: delivery::open(&connector),
+            deliveries: delivery::open(&connector, &listener),
+            listener,
             connector,
         })
     }

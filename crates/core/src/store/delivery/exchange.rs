@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::give_up::GiveUp;
 use super::history::EndedDelivery;
+use super::line::Line;
 use super::member::{BatchMember, MemberFailure};
 use super::row::{DeliveryRow, DeliveryState, Inherited, MessageNames};
 use super::subscribers::Subscribers;
@@ -189,6 +190,18 @@ impl Update {
             message_seq: row.message_seq,
             size: row.body_bytes.min(1 << 30).try_into().unwrap_or_default(),
         }
+    }
+
+    /// The line that the delivery leaves, if that is a line which deliveries only ever join at its end.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn advances_line(&self) -> Option<i64> {
+        let leaves = match &self.change {
+            Change::Release(release) => release.line.is_some(),
+            change => change.outcome().is_some(),
+        };
+        let line = self.line?;
+        (leaves && !Line(line).is_aside()).then_some(line)
     }
 
     /// The member to report as failed if the change is made, and its error.

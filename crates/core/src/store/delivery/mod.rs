@@ -162,6 +162,12 @@ pub trait DeliveryStore: MemberStore + SubscriberAdmin + fmt::Debug + 'static {
         Ok(Peers { workers: workers.collect(), relays: None })
     }
 
+    /// Completes when a relay may have made deliveries that no worker has claimed. Without this, workers only poll.
+    #[doc(hidden)]
+    async fn news(&self) {
+        std::future::pending().await
+    }
+
     /// Without this, the header alone makes a message a member, and batches expire like any barrier.
     #[doc(hidden)]
     fn batches(&self) -> Option<&dyn BatchStore> {

@@ -354,7 +354,7 @@ pub(super) use step::{
 };
 pub(super) use tail::{BODIES, RECENT};
 
-/// Each schema has its own wake-up channel. Notifications have no payload.
+/// Each schema has its own wake-up channel.
 pub(super) fn listen(schema: &SchemaName) -> String {
     format!("LISTEN {}", schema.channel())
 }
@@ -362,6 +362,10 @@ pub(super) fn listen(schema: &SchemaName) -> String {
 pub(super) fn notify(schema: &SchemaName) -> String {
     format!("NOTIFY {}", schema.channel())
 }
+
+/// Sends the payload $2 on the channel of the schema $1, unless a stuck listener is filling the server's queue.
+pub(super) const NOTIFY_IF_ROOM: &str = "SELECT pg_notify($1::text || '_outbox', $2::text), \
+        set_config('synchronous_commit', 'off', true) WHERE pg_notification_queue_usage() < 0.01";
 
 pub(super) const HEARTBEAT: &str = "SELECT 1";
 

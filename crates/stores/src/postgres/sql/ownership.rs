@@ -36,10 +36,10 @@ macro_rules! public_functions {
     };
 }
 
-/// No role gets these. They run only from a trigger.
+/// No role gets these. They run only from a trigger, or for the tables' owner.
 macro_rules! owner_functions {
     () => {
-        "'record_keys', 'skip_recorded_version', 'barrier_guard'"
+        "'record_keys', 'skip_recorded_version', 'barrier_guard', 'outbox_lower_floors', 'outbox_wake', 'wake_on_send'"
     };
 }
 

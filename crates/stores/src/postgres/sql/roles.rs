@@ -201,7 +201,7 @@ GRANT UPDATE ON sendoff.lane, sendoff.total TO ",
             $role,
             ";
 GRANT DELETE ON sendoff.outbox, sendoff.message_key, sendoff.resent, sendoff.inbox,
-    sendoff.inbox_claim,
+    sendoff.inbox_claim, sendoff.outbox_floor,
     sendoff.outbox_fanned_out, sendoff.outbox_worker, sendoff.outbox_outcome, sendoff.outbox_activity TO ",
             $role,
             ";
@@ -261,7 +261,7 @@ pub(in crate::postgres) const HOST: &str = concat!(
     delivering!("sendoff_host"),
     "\
 GRANT INSERT (id, source, topic, key, headers, body, due_at) ON sendoff.outbox TO sendoff_host;
-GRANT INSERT ON sendoff.inbox, sendoff.barrier_result TO sendoff_host;
+GRANT INSERT ON sendoff.inbox, sendoff.barrier_result, sendoff.outbox_floor TO sendoff_host;
 GRANT INSERT, UPDATE ON sendoff.outbox_worker, sendoff.outbox_activity TO sendoff_host;
 GRANT SELECT, INSERT, UPDATE, DELETE ON sendoff.item TO sendoff_host;
 ",

@@ -8,7 +8,7 @@ use sendoff_core::Result;
 use sendoff_core::store::delivery::{Change, Exchange, Update, Want};
 
 use super::dialect::{Dialect, Param, Sql, Statement};
-use super::unsupported;
+use super::{floor, unsupported};
 
 /// Whether the delivery `f` is neither ready, claimed nor quarantined.
 const IS_IDLE: &str = "coalesce(f.ready_at, f.claim, f.quarantined_at) IS NULL";
@@ -137,7 +137,7 @@ fn due_at(sql: &Sql) -> String {
 fn idle_heads(sql: &Sql, lines: &BTreeSet<i64>) -> String {
     format!(
         "SELECT (SELECT CASE WHEN {IS_IDLE} THEN f.seq END FROM {} LIMIT 1) AS seq FROM {}",
-        sql.in_order("line", "v.line", "0", ""),
+        floor::whole_line(sql, "v.line"),
         sql.table([("line", Param::integers(lines.iter().copied()))]),
     )
 }

@@ -8,8 +8,8 @@ use sendoff_core::{ErrorKind, Result};
 
 use super::dialect::{Dialect, Statement};
 use super::{
-    Deliveries, Purpose, claim, locked, overtaken, queues, read, report, row, schedule, write,
-    write_limit,
+    Deliveries, Purpose, claim, floor, locked, overtaken, queues, read, report, row, schedule,
+    write, write_limit,
 };
 
 /// Who stores the updates.
@@ -98,10 +98,12 @@ impl Deliveries {
         if !exchange.successors.is_empty() {
             statements.push(dialect.statement(|sql| claim::successors(sql, exchange)));
         }
-        let fan_out = self.fan_out_within(exchange);
+
+        let mut fan_out = self.fan_out_within(exchange).unwrap_or_default();
         let mut claims = Claims::default();
-        (claims.locked, claims.has_fanned_out) = (locked.unwrap_or_default(), fan_out.is_some());
-        statements.extend(fan_out.into_iter().flatten());
+        claims.locked = locked.unwrap_or_default();
+        claims.has_fanned_out = !fan_out.statements.is_empty();
+        statements.append(&mut fan_out.statements);
         for want in &exchange.wants {
             statements.push(claim::want(dialect, exchange, want)?);
         }
@@ -116,12 +118,18 @@ impl Deliveries {
         } else {
             let rows = dialect.statement(|sql| read::claimed(sql, exchange.claim));
             let pauses = dialect.statement(|_| queues::PAUSES.to_owned());
-            self.database.claim(purpose, statements, claims_from, vec![rows, pauses]).await?
+            let result =
+                self.database.claim(purpose, statements, claims_from, vec![rows, pauses]).await;
+            self.limit.adapt(fan_out.weight, result)?
         };
         let unmatched = groups.into_iter().filter(|(place, _)| counts[*place] == 0);
         claims.lost = unmatched.flat_map(|(_, seqs)| seqs).collect();
         claims.pauses = queues::Page::parse(results.pop().unwrap_or_default()).pauses;
         claims.rows = row::in_seq_order(results.pop().unwrap_or_default());
+
+        if fan_out.leaves_unclaimed(&claims.rows) {
+            self.database.wake_workers();
+        }
         Ok(claims)
     }
 }
@@ -151,6 +159,9 @@ fn add_updates(
         groups.push((statements.len() - 1, alike.iter().map(|one| one.seq).collect()));
     }
     statements.extend(report::successes(dialect, &exchange.updates));
+    if writer == Writer::Worker {
+        statements.extend(floor::raise(dialect, &exchange.updates));
+    }
     statements.extend(claim::promote_after(dialect, &updates, &exchange.successors));
     Ok(groups)
 }

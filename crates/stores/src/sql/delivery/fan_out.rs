@@ -14,7 +14,7 @@ use sendoff_core::store::delivery::{Exchange, MessageNames, NewDelivery, Origina
 
 use super::dialect::{Dialect, Param, Sql, Statement};
 use super::read::MAY_BE_MEMBER;
-use super::{claim, overtaken, write, write_limit};
+use super::{claim, floor, overtaken, write, write_limit};
 
 /// A message with deliveries that are made together.
 pub(super) struct Planned<'a> {
@@ -206,7 +206,7 @@ fn insert(sql: &Sql, rows: &[NewRow<'_>], exchange: &Exchange) -> String {
     let table = format!(
         "(SELECT v.*, CASE WHEN v.wanted <> {behind} AND (SELECT 1 FROM {} LIMIT 1) IS NULL THEN v.wanted ELSE {behind} END AS place
             FROM {planned} ORDER BY v.n {}) v",
-        sql.in_order("line", "v.line", "0", ""),
+        floor::whole_line(sql, "v.line"),
         sql.fence(),
     );
     let share =

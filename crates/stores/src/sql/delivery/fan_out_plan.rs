@@ -1,9 +1,10 @@
 //! Decides which deliveries a fan-out makes, and in which transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::repeat_n;
 
 use sendoff_core::Result;
-use sendoff_core::store::delivery::{Exchange, MessageNames, Original, Subscribers};
+use sendoff_core::store::delivery::{DeliveryRow, Exchange, MessageNames, Original, Subscribers};
 
 use super::dialect::Statement;
 use super::fan_out::Planned;
@@ -13,6 +14,23 @@ const NAMES_AT_ONCE: usize = 2_000;
 
 /// The names and sizes of messages, by seq.
 type Stored = BTreeMap<i64, (MessageNames, usize)>;
+
+/// A fan-out that shares the write of an exchange.
+#[derive(Default)]
+pub(super) struct SharedFanOut {
+    pub(super) statements: Vec<Statement>,
+    pub(super) weight: usize,
+    /// The message's seq for each delivery.
+    message_seqs: Vec<i64>,
+}
+
+impl SharedFanOut {
+    /// Whether it has made deliveries besides the claimed ones.
+    pub(super) fn leaves_unclaimed(&self, claimed: &[DeliveryRow]) -> bool {
+        let taken = claimed.iter().filter(|row| self.message_seqs.contains(&row.message_seq));
+        taken.count() < self.message_seqs.len()
+    }
+}
 
 impl Deliveries {
     /// Returns the subscribers of the deliveries.
@@ -27,6 +45,7 @@ impl Deliveries {
         for part in self.limit.split(&planned, Planned::weight) {
             let statements = fan_out::statements(self.dialect, part.items, &Exchange::default());
             self.limit.adapt(part.weight, self.write(Purpose::Durable, statements).await)?;
+            self.database.wake_workers();
         }
 
         let deliveries = planned.iter().flat_map(|message| &message.deliveries);
@@ -35,7 +54,7 @@ impl Deliveries {
     }
 
     /// The statements for [`Exchange::fan_out`]. `None` if there is none, or if it needs a call of its own.
-    pub(super) fn fan_out_within(&self, exchange: &Exchange) -> Option<Vec<Statement>> {
+    pub(super) fn fan_out_within(&self, exchange: &Exchange) -> Option<SharedFanOut> {
         let request = exchange.fan_out.as_ref()?;
         if request
             .messages
@@ -47,11 +66,20 @@ impl Deliveries {
 
         let stored = Stored::new();
         let planned = self.plan(&request.subscribers, &request.messages, &stored);
-        let results = exchange.updates.iter().map(write_limit::of_update);
-        let weight = planned.iter().map(Planned::weight).chain(results).sum();
+        let weight: usize = planned.iter().map(Planned::weight).sum();
+        let results_weight: usize = exchange.updates.iter().map(write_limit::of_update).sum();
+        if planned.is_empty() || !self.limit.allows(weight + results_weight) {
+            return None;
+        }
 
-        let fits = !planned.is_empty() && self.limit.allows(weight);
-        fits.then(|| fan_out::statements(self.dialect, &planned, exchange))
+        let message_seqs = planned
+            .iter()
+            .flat_map(|message| repeat_n(message.original.seq, message.deliveries.len()));
+        Some(SharedFanOut {
+            statements: fan_out::statements(self.dialect, &planned, exchange),
+            weight,
+            message_seqs: message_seqs.collect(),
+        })
     }
 
     async fn read_unnamed(&self, messages: &[Original]) -> Result<Stored> {

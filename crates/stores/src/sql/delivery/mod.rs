@@ -4,10 +4,12 @@ mod activity;
 mod admin;
 mod batch;
 mod claim;
+mod counts;
 mod dialect;
 mod exchange;
 mod fan_out;
 mod fan_out_plan;
+mod floor;
 mod followers;
 mod history;
 mod location;
@@ -72,6 +74,14 @@ pub(crate) trait Database: fmt::Debug + Send + Sync + 'static {
     /// Whether its calls may have to wait in a transaction pooler.
     fn is_behind_pooler(&self) -> bool {
         false
+    }
+
+    /// Tells the workers of other processes that deliveries wait for them. It must not block.
+    fn wake_workers(&self) {}
+
+    /// Completes after [`Self::wake_workers`] in any process.
+    async fn woken(&self) {
+        std::future::pending().await
     }
 
     async fn read(&self, purpose: Purpose, queries: Vec<Statement>) -> Result<Vec<Vec<Fields>>>;
@@ -239,6 +249,10 @@ impl DeliveryStore for Deliveries {
         Ok(rows.first_mut().map(read::text).unwrap_or_default())
     }
 
+    async fn news(&self) {
+        self.database.woken().await;
+    }
+
     fn batches(&self) -> Option<&dyn BatchStore> {
         Some(self)
     }
@@ -299,6 +313,6 @@ impl DeliveryStore for Deliveries {
     }
 
     async fn count(&self, count_max: u32) -> Result<Vec<DeliveryCount>> {
-        self.query(Purpose::Inspect, |sql| read::counts(sql, count_max)).await.map(read::to_counts)
+        self.read_counts(count_max).await
     }
 }

@@ -1,15 +1,12 @@
 //! The queries on subscribers and deliveries, and their results.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
 use sendoff_core::store::delivery::{
-    DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, GiveUp, MessageNames, Subscribers,
+    DeliveryFilter, DeliveryRow, DeliveryState, GiveUp, MessageNames, Subscribers,
 };
 use sendoff_core::time::Timestamp;
 
 use super::dialect::{Dialect, Param, Sql};
-use super::row;
+use super::{floor, row};
 use crate::sql::value::Fields;
 
 pub(super) fn integer(fields: &mut Fields) -> Option<i64> {
@@ -211,83 +208,20 @@ fn of_subscriber(
 /// Returns each delivery's seq, and its line if it should be ready and is not.
 pub(super) fn stuck(sql: &Sql, after: i64, rows_max: u32) -> String {
     format!(
-        "SELECT d.seq, CASE WHEN coalesce(d.ready_at, d.claim, d.quarantined_at) IS NULL AND d.seq = {} THEN d.line END
+        "SELECT d.seq, CASE WHEN coalesce(d.ready_at, d.claim, d.quarantined_at) IS NULL AND d.seq <= coalesce({}, d.seq) THEN d.line END
            FROM {} WHERE d.seq > {} ORDER BY d.seq LIMIT {}",
         first_in_line(sql, "seq"), sql.deliveries("d", "seq"), sql.integer(after), sql.count(rows_max)
     )
 }
 
 pub(super) fn first_in_line(sql: &Sql, column: &str) -> String {
-    format!("(SELECT f.{column} FROM {} LIMIT 1)", sql.in_order("line", "d.line", "0", ""))
+    format!("(SELECT f.{column} FROM {} LIMIT 1)", floor::whole_line(sql, "d.line"))
 }
 
 /// Written so that the index of states cannot serve it.
-const IS_WAITING: &str = "AND coalesce(f.state, '') = 'waiting'";
+pub(super) const IS_WAITING: &str = "AND coalesce(f.state, '') = 'waiting'";
 
 pub(super) fn behind(sql: &Sql, row: &DeliveryRow, count_max: u32) -> String {
     let behind = sql.in_order("line", &sql.integer(row.line), &sql.integer(row.seq), IS_WAITING);
     format!("SELECT count(*) FROM (SELECT 1 AS one FROM {behind} LIMIT {}) c", sql.count(count_max))
-}
-
-/// Follows stored failures. It is true if the handler asked for the latest retry.
-const WAS_REQUESTED: &str = r#"LIKE '[{"asked":true%'"#;
-
-/// One statement, so that a delivery cannot pass between two counts.
-pub(super) fn counts(sql: &Sql, count_max: u32) -> String {
-    const GROUP: &str = "state, queue, quarantine_reason";
-    let (limit, now) = (sql.count(count_max), sql.now());
-    let count = |kind: &str, of: &str, from: &str| {
-        format!(
-            "SELECT {GROUP}, '{kind}', count(*), {now} - min(sent_at), min(seq) FROM (
-                SELECT {of}.state, {of}.queue, {of}.quarantine_reason, {of}.seq,
-                       CASE WHEN {of}.state = 'retrying' AND ({of}.attempts + coalesce({of}.inherited_failures, 0) = 0 OR {of}.failures {WAS_REQUESTED})
-                              OR {of}.state = 'waiting' AND {of}.run_at > {now}
-                            THEN {of}.run_at ELSE coalesce({of}.inherited_since, {of}.sent_at) END AS sent_at
-                  FROM {from} LIMIT {limit}
-             ) c GROUP BY {GROUP}"
-        )
-    };
-    let mut parts = vec![count(
-        "ready",
-        "f",
-        &format!("{} WHERE ready_at IS NOT NULL", sql.deliveries("f", "ready")),
-    )];
-    for state in DeliveryState::ALL {
-        let rows = sql.in_order("state", &format!("'{}'", state.as_str()), "0", "");
-        parts.push(count("all", "f", &rows));
-        if *state != DeliveryState::Waiting {
-            let first = format!(
-                "(SELECT * FROM (SELECT {GROUP}, sent_at, run_at, attempts, inherited_failures, inherited_since, '' AS failures, seq, line FROM {rows} LIMIT {limit}) d
-                   WHERE d.seq = {} LIMIT {limit}) h",
-                first_in_line(sql, "seq")
-            );
-            let behind = sql.join(
-                &sql.deliveries("f", "line"),
-                "f",
-                &format!("f.line = h.line {IS_WAITING}"),
-            );
-            parts.push(count("behind", "h", &format!("{first} {behind}")));
-        }
-    }
-    parts.join(" UNION ALL ")
-}
-
-pub(super) fn to_counts(rows: Vec<Fields>) -> Vec<DeliveryCount> {
-    let mut groups = BTreeMap::<_, DeliveryCount>::new();
-    for mut row in rows {
-        let key = (DeliveryState::parse(&text(&mut row)), text(&mut row), row.lossy_text());
-        let group = groups.entry(key.clone()).or_default();
-        (group.state, group.queue, group.reason) = key;
-        let (kind, count, age) =
-            (text(&mut row), number(&mut row), Duration::from_micros(number(&mut row)));
-        match kind.as_str() {
-            "ready" => group.ready = count,
-            "behind" => group.behind = count,
-            _ => (group.deliveries, group.first_seq) = (count, number(&mut row)),
-        }
-        if kind == "ready" || group.state == DeliveryState::Retrying {
-            group.oldest = group.oldest.max(Some(age));
-        }
-    }
-    groups.into_values().collect()
 }

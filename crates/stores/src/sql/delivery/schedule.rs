@@ -9,7 +9,7 @@ use sendoff_core::store::delivery::{
 
 use super::dialect::{Dialect, Param, Sql, Statement};
 use super::read::{self, number, text, time};
-use super::{Deliveries, Purpose, claim, history, row, write};
+use super::{Deliveries, Purpose, claim, floor, history, row, write};
 use crate::sql::value::Fields;
 
 #[async_trait]
@@ -92,7 +92,7 @@ fn states(sql: &Sql, schedules: &[(&str, i64)]) -> String {
         sql.now(),
         read::in_inbox("d"),
         row::select(&[("worker", &read::live_worker(sql, "d"))]),
-        sql.in_order("line", "v.line", "0", ""),
+        floor::whole_line(sql, "v.line"),
         sql.fence(),
     )
 }
@@ -177,7 +177,7 @@ fn append(
 fn inherit(sql: &Sql, row: &ScheduleRow, tick: &NewTick, inheritance: &Release) -> String {
     let appended = format!(
         "SELECT {} AS seq FROM {} AND version = {}",
-        sql.last_in_line("l.seq", &sql.integer(tick.line)),
+        floor::last_in_line(sql, "l.seq", &sql.integer(tick.line)),
         position(sql, &row.name),
         sql.integer(row.version),
     );

@@ -1,12 +1,13 @@
 //! The periodic cleanup of the delivery tables. Only the repair of lines takes the writers' lock.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::SeqCst;
 
 use sendoff_core::Result;
 
-use super::dialect::{Param, Sql};
+use super::dialect::{Dialect, Param, Sql};
 use super::read::{self, integer, number};
-use super::{Deliveries, Purpose, activity, claim, fan_out, history};
+use super::{Deliveries, Purpose, activity, claim, fan_out, floor, history};
 use crate::sweep::Sweep;
 
 /// The sweep shares its connection with new messages, so each of its statements must be short.
@@ -19,6 +20,7 @@ impl Deliveries {
         // Outcomes outlast the last subscriber.
         sweep.record("outcomes", self.expire_outcomes(rows_max).await)?;
         sweep.record("fanned_out", self.forget_marks(rows_max).await)?;
+        sweep.record("floors", self.expire_floors(rows_max).await)?;
         if !self.has_subscribers.load(SeqCst) {
             return Ok(());
         }
@@ -27,7 +29,7 @@ impl Deliveries {
         sweep.record("workers", self.write(Purpose::Chore, forget.into()).await.map(|_| 0))
     }
 
-    /// Frees the lines whose first delivery was deleted by hand.
+    /// Frees the lines whose first delivery was deleted or restored by hand.
     async fn repair(&self, rows_max: u32) -> Result<()> {
         let after = self.repaired_to.load(SeqCst);
         let page = self.query(Purpose::Work, |sql| read::stuck(sql, after, rows_max)).await?;
@@ -35,8 +37,27 @@ impl Deliveries {
             Vec::from_iter(page.into_iter().map(|mut row| (number(&mut row), integer(&mut row))));
         let next = rows.last().filter(|_| rows.len() >= rows_max as usize);
         self.repaired_to.store(next.map_or(0, |(seq, _)| *seq), SeqCst);
-        let promote = claim::promote_lines(self.dialect, rows.iter().filter_map(|(_, line)| *line));
-        self.write(Purpose::Work, Vec::from_iter(promote)).await.map(drop)
+
+        let lines = BTreeSet::from_iter(rows.iter().filter_map(|(_, line)| *line));
+        let mut statements = Vec::from_iter(floor::repair(self.dialect, &lines));
+        statements.extend(claim::promote_lines(self.dialect, lines.into_iter()));
+        self.write(Purpose::Work, statements).await.map(drop)
+    }
+
+    async fn expire_floors(&self, rows_max: u32) -> Result<u64> {
+        if self.dialect != Dialect::Postgres {
+            return Ok(0);
+        }
+
+        let mut deleted = 0;
+        for _ in 0..rows_max.div_ceil(PAGE) {
+            let expire = self.dialect.statement(|sql| floor::expire(sql, PAGE.min(rows_max)));
+            match self.write(Purpose::Chore, vec![expire]).await?[0] {
+                0 => break,
+                count => deleted += count,
+            }
+        }
+        Ok(deleted)
     }
 
     async fn expire_outcomes(&self, rows_max: u32) -> Result<u64> {

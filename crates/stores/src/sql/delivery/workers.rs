@@ -9,9 +9,11 @@ use sendoff_core::store::delivery::{Peers, Running, Subscribers, WorkerReport};
 use serde::{Deserialize, Serialize};
 
 use super::dialect::{Dialect, Param, Sql, Statement};
-use super::read::text;
+use super::read::{integer, text};
 use super::{Deliveries, Purpose, activity, locked};
 use crate::sql::value::Fields;
+
+const REWOUND_AT_ONCE: usize = 500;
 
 /// A subscriber's entry in the column `running` of a worker's row.
 #[derive(Serialize, Deserialize)]
@@ -111,8 +113,11 @@ impl Deliveries {
             .await?
             .is_empty()
         {
+            self.rewind().await?;
+
+            // The leases are deleted last, so that the next heartbeat continues an interrupted rewind.
             let forget = self.dialect.statement(|sql| format!("DELETE {}", in_future(sql)));
-            self.write(Purpose::Work, vec![forget, self.dialect.statement(rewind)]).await?;
+            self.write(Purpose::Work, vec![forget]).await?;
         }
         let insert = self.dialect.statement(|sql| {
             format!(
@@ -121,6 +126,20 @@ impl Deliveries {
             )
         });
         self.write(Purpose::Lease, vec![insert]).await.map(drop)
+    }
+
+    /// After the clock was set back, makes the deliveries due again that were due before.
+    async fn rewind(&self) -> Result<()> {
+        let mut after = 0;
+        loop {
+            let mut page = self.query(Purpose::Work, |sql| due_in_future(sql, after)).await?;
+            let seqs = Vec::from_iter(page.iter_mut().filter_map(integer));
+            let Some(last) = seqs.last() else { return Ok(()) };
+            after = *last;
+
+            self.write(Purpose::Work, vec![self.dialect.statement(|sql| make_due(sql, seqs))])
+                .await?;
+        }
     }
 
     /// The subscribers of pooled workers whose leases have expired, each with whether a live worker runs it too.
@@ -168,12 +187,27 @@ fn is_in_future(sql: &Sql) -> String {
     format!("seen_at > {} + 1000000", sql.now())
 }
 
-/// After the clock was set back, makes the deliveries due again that were due before.
-fn rewind(sql: &Sql) -> String {
+/// A retry keeps its backoff.
+fn needs_rewind(sql: &Sql) -> String {
+    format!("coalesce(d.state, '') <> 'retrying' AND d.run_at > {}", sql.now())
+}
+
+fn due_in_future(sql: &Sql, after: i64) -> String {
     format!(
-        "UPDATE sendoff_outbox_delivery SET run_at = {now}, ready_at = CASE WHEN ready_at IS NOT NULL THEN {now} END
-          WHERE state <> 'retrying' AND run_at > {now}",
-        now = sql.now()
+        "SELECT d.seq FROM {} WHERE d.seq > {} AND {} ORDER BY d.seq LIMIT {REWOUND_AT_ONCE}",
+        sql.deliveries("d", "seq"),
+        sql.integer(after),
+        needs_rewind(sql),
+    )
+}
+
+fn make_due(sql: &Sql, seqs: Vec<i64>) -> String {
+    format!(
+        "UPDATE {} SET run_at = {now}, ready_at = CASE WHEN ready_at IS NOT NULL THEN {now} END WHERE d.seq {} AND {}",
+        sql.deliveries("d", "seq"),
+        sql.is_in(Param::integers(seqs)),
+        needs_rewind(sql),
+        now = sql.now(),
     )
 }
 

@@ -10,26 +10,27 @@ use crate::tests::database::Session;
 use crate::tests::statement::fingerprint;
 
 /// Parts of the statements that search up to a fixed limit, which the small backlog does not reach.
-const CAPPED: [&str; 12] = [
+/// Each has that limit in rows, which sets its ceiling.
+const CAPPED: [(&str, u64); 12] = [
     // A claim of batch members looks for nesting commands in a range of 1,201 seqs.
-    "o.seq BETWEEN (SELECT d.message_seq",
+    ("o.seq BETWEEN (SELECT d.message_seq", 1_201),
     // On MySQL, a poll reads up to 16,384 rows past its cursor, and delayed messages are among them.
-    "seq > CAST(ELT(lane + 1,",
-    "SELECT @allocated <=",
+    ("seq > CAST(ELT(lane + 1,", 16_384),
+    ("SELECT @allocated <=", 16_384),
     // A sweep checks 1,000 open barriers, on MySQL and on SQLite.
-    "FORCE INDEX (by_state) WHERE state = 'open' AND no >",
-    "INDEXED BY sendoff_barrier_open WHERE state = 'open' AND sealed",
+    ("FORCE INDEX (by_state) WHERE state = 'open' AND no >", 1_000),
+    ("INDEXED BY sendoff_barrier_open WHERE state = 'open' AND sealed", 1_000),
     // On PostgreSQL it checks 50. These are the call and the function's body.
-    "sendoff.barrier_findings(",
-    "SELECT min(m.resolved_at) AS failed_at",
+    ("sendoff.barrier_findings(", 50),
+    ("SELECT min(m.resolved_at) AS failed_at", 50),
     // A failed publish searches up to 32,768 ready messages for its key, on each database.
-    "follower AS MATERIALIZED",
-    "SELECT seq FROM (SELECT seq, `key` FROM",
-    "SELECT seq, CAST(key AS BLOB) FROM sendoff_outbox INDEXED BY sendoff_outbox_ready",
+    ("follower AS MATERIALIZED", 20_000),
+    ("SELECT seq FROM (SELECT seq, `key` FROM", 16_384),
+    ("SELECT seq, CAST(key AS BLOB) FROM sendoff_outbox INDEXED BY sendoff_outbox_ready", 32_768),
     // A snapshot searches 1,000 deliveries for the oldest one that has not failed.
-    "AS is_new FROM",
+    ("AS is_new FROM", 1_000),
     // A periodic sweep checks one page of deliveries for a key that has no ready one.
-    "THEN d.line END",
+    ("THEN d.line END", 5_000),
 ];
 
 /// Costs, each with an id of its statement.
@@ -75,18 +76,18 @@ pub(super) async fn start(session: &mut Session) {
 }
 
 pub(super) async fn finish(session: &mut Session) -> Costs {
-    let (unit, slack, log) = match session {
+    let (unit, slack, per_row, log) = match session {
         Session::Postgres(_) => {
             let sql = "SELECT query, calls, shared_blks_hit + shared_blks_read, queryid
                          FROM pg_stat_statements";
-            ("pages", 10, read_log(session, sql).await)
+            ("pages", 10, 20, read_log(session, sql).await)
         }
         Session::MySql(_) => {
             session.run("SET GLOBAL log_output = 'NONE'").await;
             let sql = "SELECT sql_text, 1, rows_examined FROM mysql.slow_log";
-            ("rows", 100, read_log(session, sql).await)
+            ("rows", 100, 5, read_log(session, sql).await)
         }
-        Session::Sqlite(_) => ("steps", 500, SQLITE_LOG.lock().unwrap().take().unwrap()),
+        Session::Sqlite(_) => ("steps", 500, 100, SQLITE_LOG.lock().unwrap().take().unwrap()),
     };
     let mut statements = BTreeMap::new();
     for (id, Cost { sql, calls, work }) in log {
@@ -94,7 +95,7 @@ pub(super) async fn finish(session: &mut Session) -> Costs {
         sum.calls += calls;
         sum.work += work;
     }
-    Costs { unit, slack, statements }
+    Costs { unit, slack, per_row, statements }
 }
 
 /// The query returns each statement's text, calls, work and, if the server has one, its id.
@@ -123,6 +124,8 @@ pub(super) struct Costs {
     unit: &'static str,
     /// The growth that is too small to be a scan of the backlog.
     slack: u64,
+    /// The most work for each row that a capped statement searches, with its lookups.
+    per_row: u64,
     /// By id.
     statements: BTreeMap<String, Cost>,
 }
@@ -142,12 +145,19 @@ impl Costs {
             // Timing decides whether a worker claims behind its own delivery. Claiming one takes about 50 pages.
             let is_refill = unit == "pages" && sql.contains("SELECT a.claim FROM");
             let before = if is_refill { before.max(50) } else { before };
-            let is_capped = CAPPED.iter().any(|part| sql.contains(part));
+            let cap = CAPPED.iter().find(|(part, _)| sql.contains(part));
+            let ceiling = cap.map_or(0, |(_, rows)| rows * self.per_row);
             // A lookup reads up to three times the pages once its index has three levels.
-            (after > 3 * before + self.slack && !is_capped)
+            (after > 3 * before + self.slack && after > ceiling)
                 .then(|| (id.clone(), format!("{before} -> {after} {unit}: {sql:.1000}")))
         });
         grown.collect()
+    }
+
+    /// Takes the cost of each statement that `other` has.
+    pub(super) fn replace(mut self, other: Self) -> Self {
+        self.statements.extend(other.statements);
+        self
     }
 
     /// Keeps the higher cost of each statement.

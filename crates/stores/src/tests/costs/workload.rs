@@ -23,8 +23,8 @@ pub(super) const ROUNDS: usize = 6;
 const SWEEP_ROWS: u32 = 5;
 const LIMIT: Duration = Duration::from_secs(200);
 
-/// The topic of a relay's busy keys. A failed publish holds and releases each later message of its key,
-/// so its cost does grow with that key's backlog.
+/// The topic of a relay's busy keys. A key's first failure holds its later messages, which is a cost per message
+/// and not per statement. `busy_key` checks that cost.
 const NEVER_FAILS: &str = "busy";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,11 +95,15 @@ impl<'a> Workload<'a> {
             Role::Worker => timeout(LIMIT, Box::pin(self.run_worker())).await.unwrap(),
             Role::Relay => timeout(LIMIT, Box::pin(self.run_relay())).await.unwrap(),
         }
+        let traffic = meter::finish(&mut self.session).await;
+
+        // On a slow machine, the traffic includes the relay's own sweep, whose pages are larger.
+        meter::start(&mut self.session).await;
         for _ in 0..ROUNDS {
             self.store.outbox().sweep(SWEEP_ROWS).await.unwrap();
             self.store.inbox().unwrap().sweep_inbox(SWEEP_ROWS).await.unwrap();
         }
-        meter::finish(&mut self.session).await
+        traffic.replace(meter::finish(&mut self.session).await)
     }
 
     /// Gives the sweeps rows to delete, and keeps the quarantine from growing with each measurement.
