@@ -31,6 +31,7 @@ class Send:
     messages: int = 1
     is_prepared: bool = True
     is_guarded: bool = False
+    wakes: bool = False
 
 
 @dataclass(frozen=True)
@@ -86,6 +87,7 @@ def postgres(data: Path) -> Database:
             "CREATE TABLE plain (id uuid PRIMARY KEY, source text, topic text, key text, body jsonb)",
             CLAIMED_DELIVERY,
             *([guard] if send and send.is_guarded else []),
+            *(["SELECT sendoff.wake_on_send(true)"] if send and send.wakes else []),
             "PREPARE sell AS INSERT INTO sale (total) VALUES (1)",
             f"PREPARE send (integer) AS {send.sql if send else 'SELECT'}",
         ]
@@ -108,12 +110,14 @@ def postgres(data: Path) -> Database:
         "send, as TypeScript sends": Send(call("send", f"{raw}, {JSON_TYPE}")),
         "INSERT, with guarded barriers": Send(insert, is_guarded=True),
         "send, with guarded barriers": Send(call("send", f"{raw}, {JSON_TYPE}"), is_guarded=True),
+        "INSERT, with wake_on_send": Send(insert, wakes=True),
         "send_json": Send(call("send_json", body)),
         "send_json with a header": Send(call("send_json", f"""{body}, '{{"tenant": "acme"}}'""")),
         "emit": Send(call("emit", body)),
         "plain INSERT, unprepared": Send(plain, is_prepared=False),
         "INSERT, unprepared": Send(insert, is_prepared=False),
         "INSERT of 100": Send(f"{batch}(1, 100) AS n", 100),
+        "INSERT of 100, with wake_on_send": Send(f"{batch}(1, 100) AS n", 100, wakes=True),
         "INSERT of 1,000": Send(f"{batch}(1, 1000) AS n", 1_000),
         "a handler's delivery_begin": Send(begin, is_prepared=False),
         "a handler's delivery_check_claim": Send("SELECT sendoff.delivery_check_claim(1, 1)", is_prepared=False),
@@ -200,7 +204,7 @@ def main() -> None:
             results[store] = counts = measure(stores[store](Path(folder, "data")))
         for name, count in counts.items():
             print(f"| {store} | {name} | {count / 1000:.0f} | {count / counts[PLAIN]:.2f} |")
-    print("\nTargets on PostgreSQL: at most 4.3 for a send, and 2.5 for emit.")
+    print("\nTargets on PostgreSQL: at most 4.3 for a send, and 2.5 for emit. wake_on_send should add at most 5%.")
     if arguments.json:
         print(json.dumps(results))
 

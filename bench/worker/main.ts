@@ -4,17 +4,19 @@ import assert from "node:assert/strict";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import pg from "pg";
+import { printFar } from "./far.ts";
 import { printIdle } from "./idle.ts";
 import { type Figures, meter } from "./meter.ts";
 import { printRuns, printTargets, printVerdicts, type Runs } from "./report.ts";
 import type { Plan } from "./round.ts";
 import { measureSchedules, printSchedules, scheduleVerdicts } from "./schedules.ts";
 import { GO_SIDES, SIDES } from "./sides.ts";
+import { printSnapshot } from "./snapshot.ts";
 import { isNeeded, type Series } from "./targets.ts";
 import { TRAFFIC, type Traffic, WORKLOADS } from "./workloads.ts";
 
 const [flag, text] = [{ type: "boolean" }, { type: "string" }] as const;
-const options = { quick: flag, json: flag, idle: flag, schedules: flag, targets: flag, only: text, rounds: text, traffic: text, rate: text };
+const options = { quick: flag, json: flag, idle: flag, far: flag, snapshot: flag, schedules: flag, targets: flag, only: text, rounds: text, traffic: text, rate: text };
 const { values, positionals } = parseArgs({ options, allowPositionals: true });
 const rounds = Number(values.rounds ?? (values.quick ? 1 : 5));
 const traffics = (values.traffic?.split(",") ?? TRAFFIC) as Traffic[];
@@ -24,13 +26,13 @@ assert.ok(workloads.every((workload) => workload in WORKLOADS), `the workloads a
 assert.ok(rounds > 0 && Number(values.rate ?? 1) > 0, "--rounds and --rate take a positive number");
 const url = new URL(String(process.env["DATABASE_URL"]));
 const admin = new pg.Pool({ connectionString: url.href, idleTimeoutMillis: 0 });
-// The idle measurement locks tables, which every worker would log.
-process.env["SENDOFF_LOG_LEVEL"] ??= values.idle ? "off" : "warn";
+// These measurements lock tables or fail on purpose, which every worker would log.
+process.env["SENDOFF_LOG_LEVEL"] ??= values.idle || values.snapshot ? "off" : "warn";
 
-if (values.idle) {
-  await printIdle(admin, url, values.quick ? 5 : 30);
-  process.exit(0);
-}
+if (values.idle) await printIdle(admin, url, values.quick ? 5 : 30);
+if (values.far) await printFar(admin, url, rounds, values.quick ? 5 : 11);
+if (values.snapshot) await printSnapshot(admin, url, values.quick ? 3 : 20);
+if (values.idle || values.far || values.snapshot) process.exit(0);
 
 function beside(file: string): string {
   return fileURLToPath(new URL(file, import.meta.url));
@@ -50,10 +52,11 @@ async function measure(traffic: Traffic, workload: string, name: string): Promis
   // Go's target is a p99, which needs more messages than a median.
   const [samples, rate] = isGo ? [2000, 100] : [values.quick ? 100 : 300, 20];
   const { backlog } = WORKLOADS[workload];
-  const plan: Plan = { name, workload, traffic, url: new URL("round", url).href, backlog, samples, rate: Number(values.rate ?? rate) };
+  const server = name.endsWith("+pooled") ? String(process.env["POOLER_URL"]) : url;
+  const plan: Plan = { name, workload, traffic, url: new URL("round", server).href, backlog, samples, rate: Number(values.rate ?? rate) };
   await admin.query("CREATE DATABASE round");
   const figures = await meter(admin, isGo ? [beside("go-round")] : [process.execPath, beside("round.js")], plan);
-  await admin.query("DROP DATABASE round");
+  await admin.query("DROP DATABASE round WITH (FORCE)");
   return figures;
 }
 

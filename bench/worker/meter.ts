@@ -42,18 +42,22 @@ function cpu(all: Process[], pid: number): { own: number; children: number } {
   return { own: self.ownUs, children: all.filter(({ parent }) => parent === pid).reduce((sum, { ownUs }) => sum + ownUs, self.endedChildrenUs) };
 }
 
+export function childPeakMib(pid: number): number {
+  const child = processes().find(({ parent }) => parent === pid);
+  const peak = child && /VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${child.pid}/status`, "utf8"));
+  return Number(peak?.[1] ?? 0) / 1024;
+}
+
 async function usage(admin: pg.Pool, pid: number): Promise<Usage> {
   const { rows } = await admin.query("SELECT pg_current_wal_insert_lsn() - '0/0' AS wal, pg_read_file('postmaster.pid') AS postmaster");
   const all = processes();
   const [postgres, application] = [cpu(all, parseInt(rows[0].postmaster)), cpu(all, pid)];
-  const child = all.find(({ parent }) => parent === pid);
-  const peak = child && /VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${child.pid}/status`, "utf8"));
   return {
     postgres_us: postgres.own + postgres.children,
     application_us: application.own,
     child_us: application.children,
     wal_bytes: Number(rows[0].wal),
-    child_mib: Number(peak?.[1] ?? 0) / 1024,
+    child_mib: childPeakMib(pid),
   };
 }
 

@@ -37,7 +37,7 @@ const KEYS = variant === "one-key" ? 1 : 1000;
 const pool = new pg.Pool({ connectionString: url, max: 10 });
 pool.on("error", console.error).on("connect", (client) => client.on("error", console.error));
 const side = await SIDES[system](pool, url);
-const endCrowd = variant && KEYS > 1 && (await CROWDS[variant](pool, url));
+const endCrowd = variant && KEYS > 1 && variant !== "pooled" && (await CROWDS[variant](pool, url));
 await pool.query("CREATE TABLE effects (n integer PRIMARY KEY)");
 
 const sentAt: number[] = [];

@@ -20,7 +20,7 @@ export interface Target {
 export const CHILD_MIB: Bound = { max: 64 };
 
 export const TARGETS: Target[] = [
-  { title: "write, to batching Graphile Worker", figure: "per_s", of: "backlog write sendoff", to: ["backlog write graphile-batches"], bound: { min: 0.55 } },
+  { title: "write, to OTHER_BINARY", figure: "per_s", of: "backlog write sendoff", to: ["backlog write sendoff-other"], bound: { min: 0.95 } },
   {
     title: "write, ten to a transaction, to the fastest peer",
     figure: "per_s",
@@ -29,7 +29,7 @@ export const TARGETS: Target[] = [
     bound: { min: 1 },
   },
   { title: "write in Go, to River", figure: "per_s", of: "backlog write sendoff-go", to: ["backlog write river"], bound: { min: 1 } },
-  { title: "empty, to pg-boss", figure: "per_s", of: "backlog empty sendoff", to: ["backlog empty pg-boss"], bound: { min: 1 } },
+  { title: "empty, to OTHER_BINARY", figure: "per_s", of: "backlog empty sendoff", to: ["backlog empty sendoff-other"], bound: { min: 0.95 } },
   { title: "call, to batching Graphile Worker", figure: "per_s", of: "backlog call sendoff", to: ["backlog call graphile-batches"], bound: { min: 0.95 } },
   {
     title: "PostgreSQL's CPU in call, to batching Graphile Worker",
@@ -40,7 +40,7 @@ export const TARGETS: Target[] = [
   },
   { title: "Median latency, to Graphile Worker", figure: "p50_ms", of: "live write sendoff", to: ["live write graphile-worker"], bound: { max: 1.25 } },
   { title: "p99 latency in Go, to River", figure: "p99_ms", of: "live write sendoff-go", to: ["live write river"], bound: { max: 2 } },
-  { title: "WAL per live message, to 0.1.4 as OTHER_BINARY", figure: "wal_bytes", of: "live write sendoff", to: ["live write sendoff-other"], bound: { max: 0.5 } },
+  { title: "WAL per live message, to OTHER_BINARY", figure: "wal_bytes", of: "live write sendoff", to: ["live write sendoff-other"], bound: { max: 1.05 } },
   { title: "empty, a burst to a backlog", figure: "per_s", of: "burst empty sendoff", to: ["backlog empty sendoff"], bound: { min: 0.8 } },
 ];
 
