@@ -2,7 +2,8 @@
 
 import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 
-const DELAY_MS = 1;
+/** The least delay. Timers round it up to about a millisecond. */
+const DELAY_MS = 0.5;
 
 function forward(from: Socket, to: Socket): void {
   let queue = Promise.resolve();

@@ -78,21 +78,22 @@ impl Poller {
         if found_work {
             self.pace.found(now);
         }
+
         let slowdown = (self.setup.replicas.load(Ordering::Relaxed) / POLLING_REPLICAS).max(1);
-        let interval =
-            self.setup.settings.poll.saturating_mul(slowdown.try_into().unwrap_or(u32::MAX));
+        let slowdown = u32::try_from(slowdown).unwrap_or(u32::MAX);
+        let interval = self.setup.settings.poll.saturating_mul(slowdown);
         // The jitter keeps replicas that started together from polling in step.
         let interval = interval.min(POLL_MAX).mul_f64(0.9 + 0.1 * fastrand::f64());
         let took = now - polled.began_at;
-        let delay = if self.is_woken {
-            Duration::ZERO
-        } else {
-            self.pace.delay(now, took, interval).min(due_in)
-        };
+        let delay = self.pace.delay(now, took, interval).min(due_in);
 
-        // An old snapshot makes polls slow, and they must not crowd out the work.
-        self.not_before = now + (took * 5).min(POLL_MAX);
-        self.next = Some(self.not_before.max(now + delay));
+        // An old snapshot makes polls slow, and they must not crowd out the work. A wake-up reaches every replica.
+        let rest = took * 5;
+        self.next = Some(now + delay.max(rest).min(POLL_MAX));
+        self.not_before = now + rest.saturating_mul(slowdown).min(POLL_MAX);
+        if self.is_woken {
+            self.hasten(self.not_before);
+        }
     }
 
     /// Notes that another process has made deliveries, which a running poll may not see.

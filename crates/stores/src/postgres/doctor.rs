@@ -71,6 +71,9 @@ impl PostgresStore {
                 "run your `sendoff roles` command again with --barrier-commands coordinator",
             ));
         }
+        findings.extend(
+            self.read(OPERATION, sql::EXAMINE_WAKE_ON_SEND, &[]).await?.iter().map(wake_on_send),
+        );
         findings.push(self.examine_sequences().await?);
         let age = i64::try_from(whole_micros(limits.old_transaction)).unwrap_or(i64::MAX);
         findings
@@ -127,6 +130,18 @@ impl PostgresStore {
             }
             result => result,
         }
+    }
+}
+
+fn wake_on_send(row: &Row) -> Finding {
+    const CHECK: &str = "wake-on-send";
+    match row.get::<_, Option<&str>>(0) {
+        None => Finding::ok(CHECK, "a sender's commit wakes the relays"),
+        Some(settings) => Finding::warning(
+            CHECK,
+            format!("it is on, but this role's sends wake no relay because of {settings}"),
+            "notify after the commit instead, or rely on polling",
+        ),
     }
 }
 

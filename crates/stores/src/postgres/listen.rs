@@ -8,7 +8,7 @@
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use sendoff_core::Result;
+use sendoff_core::{Error, Result};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -64,17 +64,17 @@ impl Drop for Listener {
     }
 }
 
-async fn keep_listening(connector: Arc<Connector>, warns: bool) {
+async fn keep_listening(connector: Arc<Connector>, is_separate: bool) {
     let pool = Pool::new(&connector, Use::Notifications, Priority::Work);
     let mut next_warning = Instant::now();
 
     loop {
-        let Err(error) = listen_once(&connector, &pool).await else {
+        let Err(error) = listen_once(&connector, &pool, is_separate).await else {
             tokio::time::sleep(PAUSE / 20).await;
             continue;
         };
 
-        if warns && Instant::now() >= next_warning {
+        if is_separate && Instant::now() >= next_warning {
             tracing::warn!(%error, "cannot listen for wake-ups at postgres.listen_url; relying on polling");
             next_warning = Instant::now() + WARNING_INTERVAL;
         } else {
@@ -85,8 +85,13 @@ async fn keep_listening(connector: Arc<Connector>, warns: bool) {
 }
 
 /// Listens until the connection closes.
-async fn listen_once(connector: &Connector, pool: &Pool) -> Result<()> {
+async fn listen_once(connector: &Connector, pool: &Pool, is_separate: bool) -> Result<()> {
     const OPERATION: &str = "listening for wake-ups";
+    if is_separate && !pool.read(OPERATION, sql::LACKS_SCHEMA, &[]).await?.is_empty() {
+        let error = Error::invalid(OPERATION, "its database has no outbox");
+        return Err(error.subject(connector.address()).advice("name the same database as `store`"));
+    }
+
     let listen = async {
         let mut checkout = pool.checkout(OPERATION).await?;
         let ended = if checkout.locals().is_none() { Some(checkout.listen().await?) } else { None };

@@ -28,7 +28,7 @@ pub(super) async fn examine_server(pool: &Pool, connector: &Connector) -> Result
     if connector.is_pooled() {
         findings.push(Finding::ok(
             "pooler",
-            "connected through a pooler, so no session state is used, and LISTEN needs \
+            "connected through a pooler, so no session state is used, and LISTEN works only at \
              postgres.listen_url; if it is in session mode, postgres.pooler = \"session\" is faster",
         ));
     }

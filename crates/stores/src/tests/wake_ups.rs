@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sendoff_core::store::{OutboxAdmin, OutboxStore};
+use sendoff_core::store::doctor::Limits;
+use sendoff_core::store::{Doctor, OutboxAdmin, OutboxStore};
 use tokio::time::timeout;
 
 use super::database::{Database, Server, Session};
@@ -32,6 +33,14 @@ async fn assert_woken(relay: &PostgresStore, times: usize) {
     assert!(timeout(QUIET, relay.news()).await.is_err(), "woken more than {times} times");
 }
 
+async fn doctor_warns(database: &Database) -> Option<bool> {
+    let findings = database.postgres().examine(&Limits::default()).await;
+    findings
+        .iter()
+        .find(|finding| finding.check == "wake-on-send")
+        .map(|finding| finding.next.is_some())
+}
+
 /// A new connection counts as a wake-up.
 async fn listening(relay: Arc<PostgresStore>) -> Arc<PostgresStore> {
     assert_woken(&relay, 1).await;
@@ -49,6 +58,8 @@ async fn a_commit_wakes_the_relay_only_while_that_is_on() {
 
     sender.run(&format!("{TURN_ON}; {TURN_ON}")).await;
     database.store().admin().migrate().await.unwrap();
+    assert_eq!(doctor_warns(&database).await, Some(false));
+
     let mut slow_sender = database.session().await;
     slow_sender.run(&format!("BEGIN; {SEND}")).await;
 
@@ -58,6 +69,7 @@ async fn a_commit_wakes_the_relay_only_while_that_is_on() {
 
     slow_sender.run("ROLLBACK").await;
     sender.run(TURN_OFF).await;
+    assert_eq!(doctor_warns(&database).await, None);
     sender.run(SEND).await;
     assert_woken(&relay, 0).await;
 }
@@ -83,7 +95,9 @@ async fn each_schema_has_its_own_wake_ups() {
 #[tokio::test]
 async fn a_sender_can_prepare_its_transaction() {
     let server = Server::postgres(&[("max_prepared_transactions", "1")]);
-    let (_, mut sender) = turned_on(&server).await;
+    let (database, mut sender) = turned_on(&server).await;
+
+    assert_eq!(doctor_warns(&database).await, Some(true));
 
     sender.run(&format!("BEGIN; {SEND}; PREPARE TRANSACTION 'sale'")).await;
     sender.run("COMMIT PREPARED 'sale'").await;

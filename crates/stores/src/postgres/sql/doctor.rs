@@ -194,3 +194,10 @@ pub(in crate::postgres) const EXAMINE_PUBLICATIONS: &str = "SELECT \
             OR p.oid IN (SELECT r.prpubid FROM pg_catalog.pg_publication_rel r \
                           WHERE r.prrelid = to_regclass('sendoff.kept'))) \
      ORDER BY 1";
+
+/// If `wake_on_send` is on, returns the settings that keep a new session of this role from notifying, or null.
+pub(in crate::postgres) const EXAMINE_WAKE_ON_SEND: &str = "SELECT ( \
+            SELECT string_agg(s.name, ' and ' ORDER BY s.name) FROM pg_catalog.pg_settings s \
+             WHERE s.name IN ('lock_timeout', 'max_prepared_transactions') AND s.reset_val <> '0') \
+       FROM pg_catalog.pg_trigger t \
+      WHERE t.tgrelid = to_regclass('sendoff.outbox') AND t.tgname = 'outbox_wake' AND t.tgenabled IN ('O', 'A')";

@@ -302,7 +302,7 @@ pub(super) use counts::{STATS, STATS_CAPPED};
 pub(super) use doctor::{
     EXAMINE_LOST_PARTITIONS, EXAMINE_PROBLEM_IDS, EXAMINE_PUBLICATIONS, EXAMINE_PUBLISHERS,
     EXAMINE_RELAYS, EXAMINE_RIGHTS, EXAMINE_SERVER, EXAMINE_STANDBYS, EXAMINE_TABLES,
-    EXAMINE_TRANSACTIONS,
+    EXAMINE_TRANSACTIONS, EXAMINE_WAKE_ON_SEND,
 };
 pub(super) use fetch::{
     ANY_WORK, ASSIGN_ALL_LANES, ASSIGN_LANES, FETCH_HELD, FETCH_QUICK, FETCH_READY,
@@ -366,6 +366,9 @@ pub(super) fn notify(schema: &SchemaName) -> String {
 /// Sends the payload $2 on the channel of the schema $1, unless a stuck listener is filling the server's queue.
 pub(super) const NOTIFY_IF_ROOM: &str = "SELECT pg_notify($1::text || '_outbox', $2::text), \
         set_config('synchronous_commit', 'off', true) WHERE pg_notification_queue_usage() < 0.01";
+
+/// Returns a row if the database lacks the schema. It needs no privilege.
+pub(super) const LACKS_SCHEMA: &str = "SELECT WHERE to_regnamespace('sendoff') IS NULL";
 
 pub(super) const HEARTBEAT: &str = "SELECT 1";
 

@@ -214,6 +214,19 @@ impl Sql {
         }
     }
 
+    /// A subquery for an expression on `l`, the last delivery of a line.
+    pub(super) fn last_in_line(&self, expression: &str, line: &str) -> String {
+        let of_line = match self.dialect {
+            // As in `Self::in_order`.
+            Dialect::Postgres => format!("l.line BETWEEN {line} AND {line} ORDER BY l.line DESC,"),
+            Dialect::MySql | Dialect::Sqlite => format!("l.line = {line} ORDER BY"),
+        };
+        format!(
+            "(SELECT {expression} FROM {} WHERE {of_line} l.seq DESC LIMIT 1)",
+            self.deliveries("l", "line")
+        )
+    }
+
     /// The text after `FROM` that reads the outcomes `e` of one id. Further conditions may follow it.
     pub(super) fn outcomes_of(&self, id: &str) -> String {
         format!("{} WHERE e.id = {id}", self.indexed("sendoff_outbox_outcome", "e", "id"))

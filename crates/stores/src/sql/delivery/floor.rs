@@ -36,21 +36,6 @@ pub(super) fn whole_line(sql: &Sql, line: &str) -> String {
     sql.in_order("line", line, &of_line(sql, line), "")
 }
 
-/// A subquery for an expression on `l`, the last delivery of a line.
-pub(super) fn last_in_line(sql: &Sql, expression: &str, line: &str) -> String {
-    let rows = match sql.dialect {
-        Dialect::Postgres => format!(
-            "(l.line, l.seq) > ({line}, {}) AND l.line <= {line} ORDER BY l.line DESC,",
-            of_line(sql, line)
-        ),
-        Dialect::MySql | Dialect::Sqlite => format!("l.line = {line} ORDER BY"),
-    };
-    format!(
-        "(SELECT {expression} FROM {} WHERE {rows} l.seq DESC LIMIT 1)",
-        sql.deliveries("l", "line")
-    )
-}
-
 /// Raises some floors to the deliveries that have left their lines. It must follow the updates, in their transaction.
 pub(super) fn raise(dialect: Dialect, updates: &[Update]) -> Option<Statement> {
     if dialect != Dialect::Postgres {

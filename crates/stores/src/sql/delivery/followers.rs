@@ -3,7 +3,6 @@
 use sendoff_core::store::delivery::{BatchMember, Follower, Followers};
 
 use super::dialect::Sql;
-use super::floor;
 use super::read::{MAY_BE_MEMBER, in_inbox, integer, number, text};
 use crate::sql::value::Fields;
 
@@ -21,7 +20,7 @@ pub(super) fn query(sql: &Sql, line: i64, after: i64, rows_max: usize) -> String
                 {}, f.source, f.id, CASE WHEN {is_short} AND {may_be_member} THEN f.headers END
            FROM {} LIMIT {}",
         in_inbox("f"),
-        floor::last_in_line(sql, "l.seq", &line),
+        sql.last_in_line("l.seq", &line),
         sql.in_order("line", &line, &sql.integer(after), ""),
         sql.count(rows_max),
     )

@@ -5,7 +5,6 @@
 use sendoff_core::store::delivery::Update;
 
 use super::dialect::{Dialect, Param, Sql, Statement};
-use super::floor;
 
 /// Marks the quarantined deliveries that these updates overtake, except locked ones. The marked deliveries
 /// leave their line, so the next update of the key does not read them again.
@@ -34,7 +33,7 @@ pub(super) fn by_line(sql: &Sql, line: i64, rows: &str) -> String {
         "CASE WHEN l.overtaken = 1 THEN {} ELSE coalesce(l.first_seq, l.seq) END",
         i64::MAX
     );
-    let newest_seq = floor::last_in_line(sql, &newest_seq, &sql.integer(line));
+    let newest_seq = sql.last_in_line(&newest_seq, &sql.integer(line));
 
     sql.update(
         &format!("SELECT d.seq FROM {rows} AND coalesce(d.first_seq, d.seq) < {newest_seq}"),
@@ -52,6 +51,6 @@ pub(super) fn of_new(sql: &Sql, sent_at: &str) -> String {
 
     format!(
         "CASE WHEN {is_belated} THEN coalesce({}, 0) END",
-        floor::last_in_line(sql, &is_newer, "v.line")
+        sql.last_in_line(&is_newer, "v.line")
     )
 }

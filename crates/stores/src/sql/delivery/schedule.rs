@@ -177,7 +177,7 @@ fn append(
 fn inherit(sql: &Sql, row: &ScheduleRow, tick: &NewTick, inheritance: &Release) -> String {
     let appended = format!(
         "SELECT {} AS seq FROM {} AND version = {}",
-        floor::last_in_line(sql, "l.seq", &sql.integer(tick.line)),
+        sql.last_in_line("l.seq", &sql.integer(tick.line)),
         position(sql, &row.name),
         sql.integer(row.version),
     );
