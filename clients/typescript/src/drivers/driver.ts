@@ -2,7 +2,6 @@
 
 import { transactionEnded } from "../errors.js";
 import { shared } from "../shared.js";
-import type { Session } from "./session.js";
 
 export type Dialect = "postgres" | "mysql" | "sqlite";
 
@@ -38,6 +37,17 @@ interface Common {
   ignoresIsolation?: boolean;
   /** The most connections that a pool opens, if that can be seen. */
   poolSize?: number | undefined;
+}
+
+export interface Session {
+  /** Fails all its statements, and has the pool discard it. `identity` is the row of `MYSQL_IDENTITY`. */
+  end(identity: Row | undefined): void | Promise<void>;
+  /** Returns a function that stops watching, and tells whether the connection was lost. */
+  watch(onTransactionEnd: () => void): () => boolean;
+  /** Set if `watch` notices every end of a transaction. */
+  seesTransactionEnd?: true;
+  /** Set by `watch` if the server ends the session for a timeout. Between statements, no query gets that error. */
+  serverTimeout?: Error;
 }
 
 /** What a driver and the supervisor of a handler's transaction tell each other. */

@@ -2,18 +2,7 @@
 
 import type { EventEmitter } from "node:events";
 import type { Duplex } from "node:stream";
-import type { Row } from "./driver.js";
-
-export interface Session {
-  /** Fails all its statements, and has the pool discard it. `identity` is the row of `MYSQL_IDENTITY`. */
-  end(identity: Row | undefined): void | Promise<void>;
-  /** Returns a function that stops watching, and tells whether the connection was lost. */
-  watch(onTransactionEnd: () => void): () => boolean;
-  /** Set if `watch` notices every end of a transaction. */
-  seesTransactionEnd?: true;
-  /** Set by `watch` if the server ends the session for a timeout. Between statements, no query gets that error. */
-  serverTimeout?: Error;
-}
+import type { Row, Session } from "./driver.js";
 
 /** The `connection` of a pg client. */
 export interface PgWire extends EventEmitter {

@@ -5,13 +5,8 @@ import { createRequire } from "node:module";
 import { resolve } from "node:path";
 import { promisify } from "node:util";
 import { invalid, SendoffError } from "../errors.js";
+import type { Binary } from "./program.js";
 import { hasNewOptions, newestFeature, type Subscriber } from "./subscriber.js";
-
-export interface Binary {
-  path: string;
-  /** The one to speak with it. */
-  protocol: 1 | 2 | 3 | 4;
-}
 
 export async function findBinary(given: string | undefined, subscribers: Subscriber[]): Promise<Binary> {
   const feature = newestFeature(subscribers);

@@ -7,14 +7,9 @@ import type { Claim } from "../claim.js";
 import { type Delivery, withJson } from "../delivery.js";
 import { SendoffError } from "../errors.js";
 import type { Fields, Level, Log } from "../log.js";
-import type { Binary } from "./binary.js";
 import { isCalledByHandler } from "./caller.js";
 import type { GiveUp } from "./context.js";
-
-export interface Program {
-  binary: Binary;
-  env: NodeJS.ProcessEnv;
-}
+import type { Binary, Program } from "./program.js";
 
 export interface Result {
   outcome: "applied" | "failed" | "rejected" | "unavailable" | "disconnected" | "postponed" | "throttled";

@@ -5,7 +5,7 @@ import { promisify } from "node:util";
 import { type Delivery, withJson } from "../delivery.js";
 import { invalid, SendoffError } from "../errors.js";
 import { checkOptions } from "../validate.js";
-import type { Program } from "./relay.js";
+import type { Program } from "./program.js";
 
 export type Schedule =
   | {

@@ -9,7 +9,8 @@ import { buildMessage } from "../message.js";
 import { run } from "../operation.js";
 import { insert } from "../outbox.js";
 import { remove } from "../stored.js";
-import { type Program, Relay } from "./relay.js";
+import type { Program } from "./program.js";
+import { Relay } from "./relay.js";
 import { poolUrl } from "./store.js";
 
 const SHOW_MS = 30_000;
