@@ -27,7 +27,15 @@ django.setup()
 collect_ignore = (
     []
     if drivers.FULL
-    else ["test_sqlalchemy.py", "test_outages.py", "test_forks.py", "test_restarts.py", "test_urls.py"]
+    else [
+        "test_sqlalchemy.py",
+        "test_outages.py",
+        "test_forks.py",
+        "test_restarts.py",
+        "test_urls.py",
+        "test_like_a_request.py",
+        "test_switchover.py",
+    ]
 )
 
 

@@ -7,18 +7,23 @@ The methods are replaced on the object itself, so that helpers which reach it an
 import inspect
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, contextmanager, nullcontext, suppress
+from contextvars import ContextVar
 from typing import Any
 
 from . import _stand_in
 from ._drivers import Database, database, package_names, run, session_connection
 from ._errors import NotInTransaction
-from ._listeners import intercepted
+from ._listeners import CommittedObjects, call_before_commit, intercepted
+from ._routing import as_if_flushing
 
 Step = Callable[..., Coroutine[Any, Any, Any]]
 
 _SAVEPOINT = "SAVEPOINT sendoff_commit"
 # The rollback defers them again.
 _CHECK_CONSTRAINTS = ["SAVEPOINT sendoff_check", "SET CONSTRAINTS ALL IMMEDIATE", "ROLLBACK TO sendoff_check"]
+
+# Begins the commit at the running handler's end. The worker calls it early, so that `around` covers it.
+prepare_commit: ContextVar[Step] = ContextVar("sendoff.prepare_commit")
 
 
 @asynccontextmanager
@@ -52,18 +57,22 @@ async def _deferring(db: Database, target: Any) -> AsyncIterator[None]:
     async def call(step: Step) -> None:
         await (db.connection.run_sync(lambda _: run(step())) if hasattr(db.connection, "run_sync") else step())
 
-    savepoint = _SessionSavepoint(target) if hasattr(target, "autoflush") else _Savepoint(target)
+    savepoint = _SessionSavepoint(target, db) if hasattr(target, "autoflush") else _Savepoint(target)
     await call(savepoint.set)
+    token = prepare_commit.set(lambda: call(savepoint.prepare))
     try:
         with savepoint.methods_replaced():
             yield
-        if savepoint.rolled_back and not savepoint.committed:
-            raise NotInTransaction("the handler rolled back or closed, and did not commit; let errors propagate")
+            if savepoint.is_given_up:
+                raise NotInTransaction("the handler rolled back or closed, and did not commit; let errors propagate")
+            await call(savepoint.prepare)
         await call(savepoint.finish)
     except BaseException:
         with suppress(Exception):
-            await call(savepoint.undo)
+            await call(savepoint.abort)
         raise
+    finally:
+        prepare_commit.reset(token)
 
 
 class _Savepoint:
@@ -74,12 +83,22 @@ class _Savepoint:
         self.committed = False
         self.rolled_back = False
 
+    @property
+    def is_given_up(self) -> bool:
+        return self.rolled_back and not self.committed
+
     async def set(self) -> None:
         self.db = await database(self.target)
         await self.db.execute(_SAVEPOINT)
 
     async def undo(self) -> None:
         await self.db.execute(f"ROLLBACK TO {_SAVEPOINT}")
+
+    async def abort(self) -> None:
+        await self.undo()
+
+    async def prepare(self) -> None:
+        """Only a session has pending work."""
 
     async def finish(self) -> None:
         """The real commit releases the savepoint."""
@@ -131,6 +150,15 @@ class _Savepoint:
 class _SessionSavepoint(_Savepoint):
     """A session must know of the savepoint, to restore its objects and to survive a failed flush."""
 
+    def __init__(self, target: Any, transaction: Any) -> None:
+        super().__init__(target)
+        self._is_prepared = False
+        self._follows_another = transaction.committed_objects is not None
+        self._objects = transaction.committed_objects = transaction.committed_objects or CommittedObjects()
+        if self._follows_another:
+            # In a transaction of its own, this message would read fresh rows.
+            target.expire_all()
+
     async def set(self) -> None:
         self.nested = self.target.begin_nested()
         # The session sends SAVEPOINT when it first uses a connection.
@@ -142,15 +170,29 @@ class _SessionSavepoint(_Savepoint):
             inner.rollback()
         self.nested.rollback()
 
-    async def finish(self) -> None:
+    async def abort(self) -> None:
+        # The application's listeners wait for the real rollback.
+        with intercepted(self.target, "after_rollback"), intercepted(self.target, "after_soft_rollback"):
+            await self.undo()
+
+    async def prepare(self) -> None:
+        session = self.target
+        if not self.is_given_up and (not self._is_prepared or session.new or session.dirty or session.deleted):
+            await self._flush_for_commit()
+            self._is_prepared = True
+
+    async def _flush_for_commit(self) -> None:
         # This raises if the handler ignored a failed flush.
         await session_connection(self.target)
+        call_before_commit(self.target)
         self.target.flush()
+
+    async def finish(self) -> None:
         while (inner := self.target.get_nested_transaction()) not in (None, self.nested):
             inner.commit()
         savepoint = self.bound.get_nested_transaction()
         try:
-            # The application's listeners wait for the real commit.
+            # The first listeners have run, and the others wait for the real commit.
             with intercepted(self.target, "before_commit"), intercepted(self.target, "after_commit"):
                 self.nested.commit()
         except Exception:
@@ -159,10 +201,10 @@ class _SessionSavepoint(_Savepoint):
             # The transaction has failed or ended, which the guard deals with. This sends no SQL.
             savepoint.rollback()
             self.nested.close()
+        self._objects.remember(self.target)
 
     async def check(self) -> None:
-        await session_connection(self.target)
-        self.target.flush()
+        await self._flush_for_commit()
         await super().check()
 
     async def advance(self) -> None:
@@ -184,7 +226,18 @@ class _SessionSavepoint(_Savepoint):
 
     @contextmanager
     def methods_replaced(self) -> Iterator[None]:
-        with super().methods_replaced(), _replaced(self.bound, commit=self.commit, rollback=self.rollback):
+        route = self.target.get_bind
+
+        async def get_bind(*arguments: Any, **options: Any) -> Any:
+            # A reader cannot see the work of a deferred commit.
+            with as_if_flushing(self.target) if self.committed or self._follows_another else nullcontext():
+                return route(*arguments, **options)
+
+        with (
+            super().methods_replaced(),
+            _replaced(self.target, get_bind=get_bind),
+            _replaced(self.bound, commit=self.commit, rollback=self.rollback),
+        ):
             yield
 
 

@@ -15,7 +15,8 @@ from typing import Any, ClassVar, Concatenate, Literal, ParamSpec, TypeVar
 
 from ._autocommit import Autocommit
 from ._errors import InvalidInput, NotInTransaction
-from ._listeners import connections_begun, intercepted
+from ._listeners import CommittedObjects, connections_begun, intercepted
+from ._routing import session_binds, writing_bind
 from ._settings import settings
 
 Dialect = Literal["postgres", "mysql", "sqlite"]
@@ -359,6 +360,8 @@ class _SqlAlchemy(Database):
     def __init__(self, connection: Any, bound: Any) -> None:
         super().__init__(connection, _dialect(bound.dialect.name))
         self.bound = bound
+        # Set once a handler has had the session. Each handler's end then stands for the commit.
+        self.committed_objects: CommittedObjects | None = None
         # In SQLAlchemy 1.4, these commit each statement that is outside `begin()`.
         self._is_legacy = not hasattr(connection, "commit") or getattr(connection, "autocommit", False)
 
@@ -472,10 +475,13 @@ class _SqlAlchemy(Database):
 
         def after_commit(listeners: list[Any]) -> None:
             self.committed = not self.bound.in_transaction()
+            if self.committed_objects:
+                self.committed_objects.restore()
             for listener in listeners:
                 self._after_commit(functools.partial(listener, session))
 
-        with intercepted(session, "after_commit", after_commit):
+        already_called = intercepted(session, "before_commit") if self.committed_objects else nullcontext()
+        with already_called, intercepted(session, "after_commit", after_commit):
             await resolve(self.connection.commit())
 
     async def _rollback(self) -> None:
@@ -483,22 +489,8 @@ class _SqlAlchemy(Database):
 
 
 async def session_connection(session: Any) -> Any:
-    from sqlalchemy.exc import UnboundExecutionError
-
-    with suppress(UnboundExecutionError):
-        return await resolve(session.connection())
-    binds = session_binds(getattr(session, "sync_session", session))
-    if len(binds) != 1:
-        raise InvalidInput(
-            "the session is not bound to exactly one database; "
-            'pass session.connection(bind_arguments={"mapper": YourModel})'
-        )
-    return await resolve(session.connection(bind_arguments={"bind": binds.pop()}))
-
-
-def session_binds(session: Any) -> set[Any]:
-    # The attribute is private before SQLAlchemy 2.1.
-    return set((getattr(session, "binds", None) or getattr(session, "_Session__binds", {})).values())
+    bind = writing_bind(getattr(session, "sync_session", session))
+    return await resolve(session.connection(bind_arguments={"bind": bind}))
 
 
 def _dialect(name: str) -> Dialect:

@@ -4,9 +4,10 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from typing import Any
 
-from ._drivers import database, package_names, resolve, session_binds
+from ._drivers import database, package_names, resolve
 from ._errors import InvalidInput
 from ._once import entering, entering_async
+from ._routing import session_binds
 from ._worker import pools
 from ._worker.nesting import is_inside_transaction
 

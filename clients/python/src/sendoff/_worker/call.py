@@ -1,20 +1,27 @@
 """A delivery whose handler holds no transaction. Nothing can undo its effects, so it is answered only once it returns."""
 
+from asyncio import CancelledError
 from collections.abc import AsyncIterator, Collection
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from datetime import timedelta
 from typing import Any
 
-from .._drivers import Database
+from .._drivers import Database, database, package_names, resolve
 from .._errors import RetryAfter
+from . import read_only
+from .checks import checking
 from .delivery import Delivery
-from .handling import Resources
+from .handling import STALE_CONNECTIONS_MAX, Resources
+from .nesting import is_inside_transaction
 from .pools import Limits
 from .session import Session
 
 
 class Call(Delivery):
+    # A scoped session may bring writes that a rollback would lose.
+    _has_earlier_work = False
+
     def is_refused(self, running: Collection[Delivery], limits: Limits) -> bool:
         """A relay that was restarted does not know of its predecessor's deliveries."""
         is_running = any(other.claims[0][0] == self.claims[0][0] for other in running)
@@ -27,9 +34,30 @@ class Call(Delivery):
             self._check()
             # If its transaction cannot begin, the relay checks whether the database is up.
             self._failure = "disconnected"
-            return await resources.enter(stack)
+            connection = await resources.enter(stack)
+            self._has_earlier_work = "sqlalchemy" in package_names(connection) and await is_inside_transaction(
+                connection
+            )
+            return connection
 
-        return await super().apply(replace(resources, enter=enter))
+        error = await super().apply(replace(resources, enter=enter))
+        if self._failure != "unavailable" and not self.abandoned and read_only.is_refusal(error):
+            with suppress(Exception, CancelledError):
+                await self._discard_read_only(resources)
+        return error
+
+    async def _discard_read_only(self, resources: Resources) -> None:
+        """The handler has used the pool itself, and has returned the connection that refused its write."""
+        for _ in range(STALE_CONNECTIONS_MAX):
+            async with AsyncExitStack() as stack:
+                stack.push_async_callback(lambda: resolve(resources.forget()))
+                db = await database(await resources.enter(stack))
+                async with checking(db):
+                    if not await read_only.refuses_writes(db):
+                        return
+
+                self._failure = "unavailable"
+                await read_only.discard(db)
 
     @asynccontextmanager
     async def transaction(self, db: Database) -> AsyncIterator[None]:
@@ -41,6 +69,10 @@ class Call(Delivery):
             async with super().transaction(db):
                 self.has_stale_connection = False
                 yield
+        except Exception:
+            # The connection was read-only.
+            self.has_stale_connection |= self._failure == "unavailable" and not self._has_earlier_work
+            raise
         finally:
             self.is_ending = False
 

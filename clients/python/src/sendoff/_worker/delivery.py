@@ -10,12 +10,14 @@ from contextlib import asynccontextmanager, suppress
 from types import FrameType
 from typing import Any
 
-from .._drivers import Database, database, resolve
+from .._drivers import Database, resolve
 from .._errors import Reject, RetryAfter, SendoffError, verdict
 from .._log import log
 from .._message import Message
 from .._once import Attempt, Enter
 from .._sockets import Server
+from . import read_only
+from .checks import is_disconnected
 from .context import Context, start_span
 from .detail import detail
 from .handling import Handling, Resources
@@ -105,6 +107,7 @@ class Delivery(Attempt):
     async def transaction(self, db: Database) -> AsyncIterator[None]:
         self._db, self.is_ending = db, False
         seconds = min(self.subscriber.timeout, TRANSACTION_MAX.total_seconds())
+        is_handlers_fault = False
         try:
             with self.session.held(db):
                 self._check()
@@ -112,14 +115,24 @@ class Delivery(Attempt):
                     self._check()
                     try:
                         yield
+                    except Exception as error:
+                        if self._failure == "failed" and read_only.is_refusal(error):
+                            # PostgreSQL lets a transaction that has written go on writing.
+                            is_handlers_fault = db.dialect != "mysql" or not await read_only.refuses_writes(db)
+                        raise
                     finally:
                         self.is_ending = True
                     with self._lock:
                         self._check()
                         # A commit cannot be called back, so wait for its outcome.
                         self.deadline += _COMMIT_SECONDS
-        except Exception:
-            if self._failure == "failed" and not self.abandoned and await _is_disconnected(db):
+        except Exception as error:
+            if self.abandoned:
+                raise
+            if read_only.is_refusal(error) and not is_handlers_fault:
+                self._failure = "unavailable"
+                await read_only.discard(db)
+            elif self._failure == "failed" and await is_disconnected(db):
                 self._failure = "disconnected"
             raise
 
@@ -240,16 +253,3 @@ class Delivery(Attempt):
             "detail": detail(error),
             "stack": stack[:TEXT_MAX],
         }
-
-
-async def _is_disconnected(db: Database) -> bool:
-    if db.dialect == "sqlite":
-        return False
-    try:
-        # After a rollback, a SQLAlchemy session is bound to another connection.
-        db = await database(db.connection)
-        async with db.transaction():
-            await db.query("SELECT 1")
-    except Exception:  # noqa: BLE001
-        return True
-    return False

@@ -8,6 +8,7 @@ from typing import Any
 
 from .._batch import keep_result
 from .._calls import call
+from .._commits import prepare_commit
 from .._drivers import Database, resolve, run
 from .._errors import InvalidInput
 from .._late import tolerating
@@ -22,7 +23,7 @@ from .turns import EndTurn
 # Returns a context manager, which may be asynchronous in `sendoff.aio`.
 Around = Callable[[Context], Any]
 
-_STALE_CONNECTIONS_MAX = 32
+STALE_CONNECTIONS_MAX = 32
 
 
 @dataclass(frozen=True)
@@ -100,8 +101,8 @@ class Handling:
                 await self._enter(stack, self.resources.around(context))
             await self.subscriber.parameters.call(handler, context)
             if self.subscriber.transaction and hasattr(db, "autoflush"):
-                # So that `around` covers SQLAlchemy's pending writes.
-                await resolve(db.flush())
+                # So that `around` covers SQLAlchemy's pending writes and `before_commit` listeners.
+                await prepare_commit.get()()
 
     def _begin(self, work: Work) -> Any:
         self.contexts[0]._transact = None
@@ -122,7 +123,7 @@ class Handling:
 
     async def _apply_on_live_connection(self, apply: Callable[[Any, Message], object]) -> None:
         """After a database restart, each dead connection in the pool would otherwise repeat the handler's call."""
-        for _ in range(_STALE_CONNECTIONS_MAX):
+        for _ in range(STALE_CONNECTIONS_MAX):
             self.attempt.has_stale_connection = False
             try:
                 return await self._apply_once(apply)

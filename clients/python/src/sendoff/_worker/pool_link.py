@@ -8,6 +8,7 @@ from .._drivers import Database, database, decode, resolve
 from .._log import log
 from .._settings import settings
 from . import urls
+from .checks import checking
 from .handling import Resources
 from .session import Session
 from .tasks import Tasks
@@ -88,10 +89,8 @@ class PoolLink:
             if not self._has_warned and (problem := await self._find_problem(db)):
                 self._has_warned = True
                 log.warning(problem)
-            # On SQLite, a transaction would wait for the write lock.
-            if db.dialect != "sqlite":
-                await stack.enter_async_context(db.transaction())
-            [(value,)] = await db.query(sql)
+            async with checking(db):
+                [(value,)] = await db.query(sql)
         return None if value is None else str(decode(value))
 
     async def _find_problem(self, db: Database) -> str | None:
