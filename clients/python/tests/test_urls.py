@@ -1,6 +1,9 @@
 """A pool's URL means to the relay what the pool's settings mean to its driver."""
 
 import ssl
+from importlib import import_module
+from types import SimpleNamespace
+from urllib.parse import parse_qsl, urlsplit
 
 import drivers
 import pytest
@@ -11,7 +14,7 @@ from sqlalchemy.ext.asyncio import create_async_engine
 from sqlalchemy.pool import NullPool
 
 import sendoff.django
-from sendoff._worker.urls import of_pool
+from sendoff._worker.urls import of_django, of_pool
 
 
 def url(scheme, **connect_args):
@@ -71,3 +74,41 @@ def test_the_address_may_be_in_an_option_file(new_store, tmp_path, name):
     # Before the start, so that a fault sends no relay to another server.
     assert f"@{address['host']}:{address['port']}/{address['database']}" in wait(worker._pool_url())
     check_handles_a_message(worker, store)
+
+
+@pytest.mark.parametrize(
+    ("package", "options", "query", "ignored"),
+    [
+        ("pymysql", {"ssl_ca": "c", "ssl_verify_identity": True}, "ssl_ca=c&ssl_mode=verify_identity", None),
+        ("pymysql", {"ssl_ca": "c", "ssl_verify_cert": True}, "ssl_ca=c&ssl_mode=verify_ca", None),
+        ("pymysql", {"ssl_verify_cert": "required"}, "ssl_mode=verify_identity", None),
+        ("pymysql", {"ssl_ca": "c"}, "ssl_mode=required", None),
+        ("pymysql", {"ssl_ca": "c", "ssl_disabled": True}, "", None),
+        ("pymysql", {"ssl": {"ca": "c"}}, "ssl_ca=c", None),
+        ("pymysql", {"ssl": {"verify_mode": True}}, "ssl_mode=verify_identity", None),
+        ("pymysql", {"ssl": {"check_hostname": False}}, "ssl_mode=required", None),
+        ("pymysql", {"ssl_key": "k", "ssl_key_password": "p"}, "ssl_mode=required", "ssl_key_password"),
+        ("pymysql", {"unix_socket": "s", "ssl_verify_cert": True}, "unix_socket=s", "ssl_verify_cert"),
+        ("mysql.connector", {"tls_versions": ["TLSv1.3"]}, "ssl_mode=required&tls_version=TLSv1.3", None),
+        ("mysql.connector", {"tls_ciphersuites": ["a"]}, "ssl_mode=required", "tls_ciphersuites"),
+        ("MySQLdb", {"ssl_mode": "VERIFY_CA", "ssl": {"ca": "c"}}, "ssl_ca=c&ssl_mode=VERIFY_CA", None),
+        ("psycopg", {"require_auth": "md5", "sslcrldir": "d"}, "require_auth=md5&sslcrldir=d", None),
+        ("psycopg", {"ssl_min_protocol_version": "TLSv1.3"}, "ssl_min_protocol_version=TLSv1.3", None),
+        ("psycopg", {"gssencmode": "require"}, "", "gssencmode"),
+    ],
+)
+def test_djangos_tls_options_are_kept_or_named(caplog, package, options, query, ignored):
+    connection = SimpleNamespace(
+        vendor="postgresql" if package == "psycopg" else "mysql",
+        Database=import_module(package),
+        settings_dict={"OPTIONS": options},
+        get_connection_params=options.copy,
+    )
+    assert sorted(parse_qsl(urlsplit(of_django(connection)).query)) == parse_qsl(query)
+    assert [record.args[0] for record in caplog.records] == ([ignored] if ignored else [])
+
+
+def test_the_start_names_a_setting_that_needs_store():
+    engine = create_async_engine("postgresql+asyncpg://127.0.0.1", connect_args={"ssl": ssl.create_default_context()})
+    with pytest.raises(sendoff.SendoffError, match="SSLContext.*pass store"):
+        wait(sendoff.aio.Worker(engine).start())

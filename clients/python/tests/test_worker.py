@@ -356,6 +356,7 @@ def test_each_failure_to_start_is_one_clear_error(tmp_path):
             with pytest.raises(sendoff.SendoffError, match=text) as raised:
                 wait(worker.start())
             assert (raised.value.code, worker.running, "hunter2" in str(raised.value)) == (code, False, False)
+            assert not any("hunter2" in repr(entry.locals) for entry in raised.traceback[1:])
 
 
 def test_bad_subscriptions_are_refused():

@@ -1,6 +1,9 @@
 """The library's exceptions. Drivers' exceptions pass through unchanged."""
 
-from collections.abc import Sequence
+import sys
+import traceback
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from datetime import timedelta
 
 _WRAPPERS_MAX = 16
@@ -66,6 +69,22 @@ class RetryAfter(SendoffError):
 
     def __str__(self) -> str:
         return f"the handler asked for a {'pause of' if self.pause else 'retry after'} {self.delay.total_seconds():g} s"
+
+
+@contextmanager
+def without_locals() -> Iterator[None]:
+    """Clears the variables of the calls that an error leaves. They hold passwords, and error reports print them."""
+    callers_error = sys.exc_info()[1]
+    try:
+        yield
+    except BaseException as raised:
+        error: BaseException | None = raised
+        for _ in range(_WRAPPERS_MAX):
+            if error is None or error is callers_error:
+                break
+            traceback.clear_frames(error.__traceback__)
+            error = error.__context__
+        raise
 
 
 def members(error: BaseException) -> Sequence[BaseException]:

@@ -2,7 +2,7 @@
 
 import logging
 from contextlib import suppress
-from functools import partialmethod
+from functools import cache, partialmethod
 from typing import Any
 
 _logger = logging.getLogger("sendoff")
@@ -23,3 +23,8 @@ class _Log:
 
 
 log = _Log()
+
+
+@cache
+def warn_of_ignored(setting: str) -> None:
+    log.warning("the relay cannot honour the connection's setting %s, and connects without it", setting)

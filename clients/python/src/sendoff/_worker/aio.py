@@ -6,6 +6,7 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
 from .. import _values
+from .._errors import without_locals
 from .._message import Message
 from .._once import entering_async
 from . import wakeup
@@ -28,6 +29,10 @@ class Worker(BaseWorker):
 
     async def start(self) -> None:
         """Returns once the subscribers are registered, or after 10 s if the database is unreachable."""
+        with without_locals():
+            await self._start()
+
+    async def _start(self) -> None:
         program = await asyncio.to_thread(self._program)
         environment = await self._relay_environment()
         self._check_stopped()

@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Callable, Iterable
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from datetime import datetime, timedelta, tzinfo
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
@@ -166,7 +166,12 @@ class BaseWorker:
         return _binary.find(self.binary, (0, 1, 4 if has_new_options else 3), newest)
 
     async def _pool_url(self, calls_hooks: bool = True) -> str | None:
-        return await urls.of_pool(pools.owner(self._pool), calls_hooks)
+        with suppress(Exception):
+            return await self._read_pool_url(calls_hooks)
+        return None
+
+    async def _read_pool_url(self, calls_hooks: bool) -> str | None:
+        return await urls.read_pool(pools.owner(self._pool), calls_hooks)
 
     def _store(self) -> str | None:
         return urls.text(self.store) or os.environ.get("SENDOFF_STORE")
@@ -176,8 +181,14 @@ class BaseWorker:
 
     async def _relay_environment(self) -> dict[str, str]:
         store = self._store()
-        # A hook may be slow, so the start calls it only if the relay has no other login.
-        return self._environment(store, await self._pool_url(calls_hooks=not store))
+        pool_url = None
+        try:
+            # A hook may be slow, so the start calls it only if the relay has no other login.
+            pool_url = await self._read_pool_url(calls_hooks=not store)
+        except Exception as error:  # noqa: BLE001
+            if isinstance(error, urls.Inexpressible) and not (store or self.config or _binary.has_configuration()):
+                raise error.asking_for_store() from None
+        return self._environment(store, pool_url)
 
     def _environment(self, store: str | None, pool_url: str | None = None) -> dict[str, str]:
         variables = {

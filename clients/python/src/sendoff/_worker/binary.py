@@ -98,9 +98,13 @@ def environment(variables: Mapping[str, Path | None]) -> dict[str, str]:
     merged = {**os.environ, **{name: os.fspath(value) for name, value in variables.items() if value}}
     if merged.get("SENDOFF_STORE"):
         merged["SENDOFF_STORE"] = _without_driver(merged["SENDOFF_STORE"])
-    elif not (merged.get("SENDOFF_POOL_URL") or merged.get("SENDOFF_CONFIG") or os.path.exists("sendoff.toml")):
+    elif not (merged.get("SENDOFF_POOL_URL") or merged.get("SENDOFF_CONFIG") or has_configuration()):
         raise SendoffError("the worker needs the database's URL; pass store or set SENDOFF_STORE", "no_store")
     return merged
+
+
+def has_configuration() -> bool:
+    return bool(os.environ.get("SENDOFF_CONFIG")) or os.path.exists("sendoff.toml")
 
 
 def _without_driver(url: str) -> str:

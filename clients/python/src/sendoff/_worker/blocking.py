@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from .. import _values
 from .._drivers import check_synchronous, run
-from .._errors import InvalidInput
+from .._errors import InvalidInput, without_locals
 from .._log import log
 from .._message import Message
 from .._once import entering
@@ -40,6 +40,10 @@ class Worker(BaseWorker):
 
     def start(self) -> None:
         """Returns once the subscribers are registered, or after 10 s if the database is unreachable."""
+        with without_locals():
+            self._start()
+
+    def _start(self) -> None:
         self._check_stopped()
         if "db" in getattr(getattr(self._pool, "session_factory", None), "kw", {}):
             log.warning("Flask-SQLAlchemy's session needs an application context; use sendoff.flask.Worker")

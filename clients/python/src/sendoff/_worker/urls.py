@@ -12,22 +12,21 @@ from typing import Any
 from urllib.parse import parse_qsl, quote, unquote, urlencode, urlsplit
 
 from .._drivers import Dialect, package_names, resolve
-from .._errors import InvalidInput
+from .._errors import InvalidInput, SendoffError
+from .._log import warn_of_ignored
 from .._sockets import Server
-from . import mysql_options
+from . import django_options, mysql_options
 
 _NAMES = {"database": "dbname", "db": "dbname", "passwd": "password", "ssl_context": "ssl"}
-# Those of Django's parameters that say where and how to connect. The others are for the driver.
-_DJANGO_POSTGRES = (
-    *("host", "hostaddr", "port", "user", "password", "service", "passfile", "options", "target_session_attrs"),
-    *("sslmode", "sslrootcert", "sslcert", "sslkey", "sslpassword", "sslcrl", "channel_binding"),
-)
-_DJANGO_MYSQL = ("host", "port", "user", "password", "dbname", "unix_socket", "read_default_file", "ssl_mode")
-_DJANGO_MYSQL_TLS = ("ca", "capath", "cert", "key", "cipher")
 
 
 class Inexpressible(Exception):
-    """A setting selects or protects the connection, and a URL cannot express it."""
+    """A setting selects or protects the connection, and a URL cannot express it. The text is its name."""
+
+    def asking_for_store(self) -> SendoffError:
+        return SendoffError(
+            f"a URL cannot express the pool's setting {self}; pass store with the same protection", "no_store"
+        )
 
 
 def text(store: Any) -> Any:
@@ -58,20 +57,25 @@ def server(url: str) -> Server | None:
 
 async def of_pool(pool: Any, calls_hooks: bool = True) -> str | None:
     """None if the pool hides its settings, or has some that a URL cannot express."""
-    packages = package_names(pool)
     with suppress(Exception):
-        if "sqlalchemy" in packages:
-            return await _of_engine(getattr(pool, "sync_engine", pool), calls_hooks)
-        if "psycopg_pool" in packages:
-            conninfo, given = [await _value(one, calls_hooks) for one in (pool.conninfo, pool.kwargs)]
-            return _postgres(import_module("psycopg.conninfo").conninfo_to_dict(conninfo or "") | _named(given or {}))
-        if "psycopg2" in packages:
-            given = _named(dict(zip(["dsn"], pool._args, strict=False)) | pool._kwargs)
-            return _postgres(import_module("psycopg2.extensions").parse_dsn(given.pop("dsn", "")) | given)
-        if "asyncpg" in packages and getattr(pool, "_connect", None) in (None, import_module("asyncpg").connect):
-            return await _of_asyncpg({"dsn": pool._connect_args[0], **pool._connect_kwargs}, calls_hooks)
-        if "aiomysql" in packages:
-            return mysql(mysql_options.resolved("aiomysql", _named(pool._conn_kwargs)))
+        return await read_pool(pool, calls_hooks)
+    return None
+
+
+async def read_pool(pool: Any, calls_hooks: bool) -> str | None:
+    packages = package_names(pool)
+    if "sqlalchemy" in packages:
+        return await _of_engine(getattr(pool, "sync_engine", pool), calls_hooks)
+    if "psycopg_pool" in packages:
+        conninfo, given = [await _value(one, calls_hooks) for one in (pool.conninfo, pool.kwargs)]
+        return _postgres(import_module("psycopg.conninfo").conninfo_to_dict(conninfo or "") | _named(given or {}))
+    if "psycopg2" in packages:
+        given = _named(dict(zip(["dsn"], pool._args, strict=False)) | pool._kwargs)
+        return _postgres(import_module("psycopg2.extensions").parse_dsn(given.pop("dsn", "")) | given)
+    if "asyncpg" in packages and getattr(pool, "_connect", None) in (None, import_module("asyncpg").connect):
+        return await _of_asyncpg({"dsn": pool._connect_args[0], **pool._connect_kwargs}, calls_hooks)
+    if "aiomysql" in packages:
+        return mysql(mysql_options.resolved("aiomysql", _named(pool._conn_kwargs)))
     return None
 
 
@@ -88,14 +92,12 @@ def of_django(connection: Any) -> str:
         driver = {"MySQLdb": "mysqldb", "mysql.connector": "mysqlconnector"}.get(
             connection.Database.__name__, "pymysql"
         )
-        given = _named(mysql_options.resolved(driver, given))
-        tls = {f"ssl_{name}": (given.get("ssl") or {}).get(name) for name in _DJANGO_MYSQL_TLS}
-        return mysql({name: given.get(name) for name in _DJANGO_MYSQL} | tls)
+        return mysql(django_options.mysql(driver, _named(mysql_options.resolved(driver, given))))
     if role := connection.settings_dict["OPTIONS"].get("assume_role"):
         escaped = role.replace("\\", "\\\\").replace(" ", "\\ ")
         given["options"] = f"{given.get('options', '')} -c role={escaped}"
     base = f"postgres:///{quote(given.get('dbname', ''), safe='')}"
-    return _with_query(base, {name: given[name] for name in _DJANGO_POSTGRES if name in given})
+    return _with_query(base, django_options.postgres(given))
 
 
 async def _value(setting: Any, calls_hooks: bool) -> Any:
@@ -149,6 +151,9 @@ def _named(given: Mapping[str, Any]) -> dict[str, Any]:
 
 def _parameters(given: Mapping[str, Any]) -> dict[str, Any]:
     found = _named(given)
+    if isinstance(found.get("tls_versions"), list | tuple):
+        found["tls_version"] = ",".join(found.pop("tls_versions"))
+
     tls = found.pop("ssl", None)
     if isinstance(tls, ssl.SSLContext) and tls.verify_mode == ssl.CERT_NONE:
         found["ssl"] = "require"
@@ -159,10 +164,11 @@ def _parameters(given: Mapping[str, Any]) -> dict[str, Any]:
     elif tls:
         found["ssl"] = "verify-full" if tls is True else tls
     plain = {name: value for name, value in found.items() if isinstance(value, str | bytes | int | os.PathLike)}
-    if any(
-        name.startswith(("ssl", "host", "port", "password", "sock", "failover")) for name in found.keys() - plain.keys()
-    ):
-        raise Inexpressible
+    for name in found.keys() - plain.keys():
+        if name.startswith(("ssl", "host", "port", "password", "sock", "failover")):
+            raise Inexpressible(f"{name} ({type(found[name]).__name__})")
+        if name.startswith("tls"):
+            warn_of_ignored(name)
     return plain
 
 

@@ -1,7 +1,7 @@
 """A worker that uses Django's connections."""
 
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from datetime import datetime, timedelta
 from typing import Any
 
@@ -89,16 +89,17 @@ class Worker(blocking.Worker):
     def _pool_size(self) -> int | None:
         return getattr(getattr(connections[self.using], "pool", None), "max_size", None)
 
-    async def _pool_url(self, calls_hooks: bool = True) -> str | None:
-        with suppress(Exception):
-            return urls.of_django(connections[self.using])
-        return None
+    async def _read_pool_url(self, calls_hooks: bool) -> str | None:
+        return urls.of_django(connections[self.using])
 
     async def _relay_environment(self) -> dict[str, str]:
         if self.store:
             return await super()._relay_environment()
         # DATABASES takes precedence over SENDOFF_STORE and the configuration file.
-        url = urls.of_django(connections[self.using])
+        try:
+            url = urls.of_django(connections[self.using])
+        except urls.Inexpressible as error:
+            raise error.asking_for_store() from None
         return self._environment(url, url)
 
 
