@@ -90,14 +90,15 @@ asyncio.run(main())
 @pytest.mark.parametrize("hangs", [False, *[True] * drivers.FULL])
 def test_an_exit_without_stop_waits_for_a_handler_within_a_limit(store, hangs):
     text = f"""
-import threading
+from concurrent.futures import ThreadPoolExecutor
 if {hangs}:
     sendoff._worker.blocking._EXIT_TIMEOUT /= 250
 @worker.subscribe("s", "t")
 def apply(db, message):
     print("entered")
-    threading.main_thread().join()
+    worker._relay._stopping.wait()
     time.sleep({1000 if hangs else 0.2})
+    ThreadPoolExecutor().submit(int).result()
     db.execute("INSERT INTO effects VALUES (1)")
 worker.start()
 input()
@@ -108,6 +109,63 @@ input()
         app.communicate("exit\n", PATIENCE_SECONDS)
     assert (app.returncode, command_line(relay), store.effects()) == (0, [], [] if hangs else [1])
     assert not store.query("SELECT 1 FROM sendoff_lane WHERE owner IS NOT NULL")
+
+
+@drivers.slow
+def test_the_worker_goes_on_with_a_thread_that_outlives_the_main_thread(store):
+    text = """
+import threading
+worker.subscribe("s", "t", lambda *_: None)
+worker.start()
+threading.Thread(target=lambda: (threading.main_thread().join(), print(worker.running))).start()
+"""
+    with program(store, text) as app:
+        assert app.communicate(timeout=PATIENCE_SECONDS)[0] == "True\n"
+
+
+@drivers.slow
+def test_uvicorn_waits_for_a_handler_and_still_ends_by_its_signal(store, tmp_path):
+    text = """
+@worker.subscribe("s", "t")
+def apply(db, message):
+    open("entered", "w").close()
+    worker._relay._stopping.wait()
+    db.execute("INSERT INTO effects VALUES (1)")
+worker.start()
+async def app(scope, receive, send):
+    raise NotImplementedError
+"""
+    (tmp_path / "web.py").write_text(PROGRAM + text)
+    port = free_port()
+    command = [sys.executable, "-m", "uvicorn", "web:app", "--host=127.0.0.1", f"--port={port}"]
+    with running(command, {"SENDOFF_STORE": store.url}, cwd=tmp_path) as server:
+        eventually(lambda: (tmp_path / "entered").exists() and post(port, "/") == 500)
+        server.terminate()
+        assert (server.wait(PATIENCE_SECONDS), store.effects()) == (-signal.SIGTERM, [1])
+
+
+RELOADERS = {
+    "werkzeug": "werkzeug.run_simple('127.0.0.1', 0, print, use_reloader=True)",
+    "django.utils.autoreload": "django.conf.settings.configure(); django.utils.autoreload.run_with_reloader(int)",
+    "uvicorn": "uvicorn.run('builtins:print', host='127.0.0.1', port=0, reload=True, lifespan='off')",
+}
+
+
+@drivers.slow
+@pytest.mark.parametrize("module", RELOADERS)
+def test_only_a_reloaders_child_keeps_its_worker(store, tmp_path, module):
+    text = f"""
+import django.conf, {module}
+worker.subscribe("s", "t", lambda *_: None)
+worker.start()
+print(os.getpid(), flush=True)
+if __name__ == "__main__":
+    {RELOADERS[module]}
+"""
+    (tmp_path / "web.py").write_text(PROGRAM + text)
+    with running([sys.executable, "web.py"], {"SENDOFF_STORE": store.url}, cwd=tmp_path, stdout=subprocess.PIPE) as app:
+        parent, child = (int(app.stdout.readline()) for _ in range(2))
+        assert relays(parent) == relays(child) != []
 
 
 @drivers.slow

@@ -1,6 +1,5 @@
 """The worker for synchronous connections."""
 
-import atexit
 import inspect
 import queue
 import threading
@@ -15,7 +14,7 @@ from .._errors import InvalidInput, without_locals
 from .._log import log
 from .._message import Message
 from .._once import entering
-from . import forks, pools, wakeup
+from . import exits, forks, pools, wakeup
 from .base import STOP_TIMEOUT, BaseWorker
 from .drain import drain, using
 from .handling import Resources
@@ -62,7 +61,7 @@ class Worker(BaseWorker):
         except BaseException:
             self.stop(timedelta(0))
             raise
-        atexit.register(self.stop, _EXIT_TIMEOUT)
+        exits.register(self, lambda: self.stop(_EXIT_TIMEOUT))
 
     def stop(self, timeout: timedelta = STOP_TIMEOUT) -> None:
         """Waits so long for running handlers, and then rolls them back. Their messages are delivered again."""
@@ -76,7 +75,7 @@ class Worker(BaseWorker):
                 threads.close()
             relay.stop()
             wakeup.stop(self)
-            atexit.unregister(self.stop)
+            exits.unregister(self)
             self._relay = None
             if self._stopped:
                 self._stopped.put(None)
