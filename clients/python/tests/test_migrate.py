@@ -56,3 +56,10 @@ def test_migrate_changes_only_its_own_privileges_and_no_setting(new_store: Calla
         assert store.query(public) == [("tax",)]
         # As after a restore with --no-acl.
         store.query("UPDATE pg_proc SET proacl = NULL WHERE pronamespace = 'sendoff'::regnamespace")
+
+
+def test_a_send_before_migrate_says_so_in_the_drivers_error(driver, new_store, connect):
+    connection = connect(url=new_store(driver.dialect).url)
+    with pytest.raises(Exception, match="run `sendoff migrate`") as raised, driver.transaction(connection):
+        driver.api.send(connection, "t")
+    assert not isinstance(raised.value, sendoff.SendoffError)

@@ -7,7 +7,7 @@ import drivers
 import pytest
 from applications import Shop
 from processes import eventually
-from sqlalchemy import Column, Integer, create_engine, event, text
+from sqlalchemy import Column, Integer, create_engine, create_mock_engine, event, text
 from sqlalchemy.exc import IntegrityError, PendingRollbackError
 from sqlalchemy.orm import Session, declarative_base, scoped_session, sessionmaker
 from sqlalchemy.pool import SingletonThreadPool
@@ -224,6 +224,21 @@ def test_a_handler_commits_on_an_autocommit_connection_that_its_caller_keeps(new
         assert handle(*sendoff.testing.delivery("t")) == 204
         connection.execute(write)
         assert store.effects() == [1, 1, 1]
+
+
+def test_alembics_offline_mode_is_pointed_to_schema():
+    with pytest.raises(sendoff.InvalidInput, match=r"sendoff\.schema\(\)"):
+        sendoff.migrate(create_mock_engine("sqlite://", print))
+
+
+def test_a_pool_of_one_allows_a_concurrency_of_one(new_store):
+    url = new_store("postgres").prepare().url
+    engine = drivers.SqlAlchemy("postgresql+psycopg2", "postgres").engine(url, pool_size=1, max_overflow=0)
+    worker = sendoff.Worker(sessionmaker(engine), concurrency=1)
+    worker.subscribe("s", "t", lambda _, message: 1 / message.json())
+    with worker:
+        assert [drivers.deliver_together(worker, "s", {"a": n}) for n in (0, 1)] == ["failed", "applied"]
+    engine.dispose()
 
 
 def test_an_engine_is_refused():

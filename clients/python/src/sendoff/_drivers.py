@@ -18,6 +18,7 @@ from ._errors import InvalidInput, NotInTransaction
 from ._listeners import CommittedObjects, connections_begun, intercepted
 from ._routing import session_binds, writing_bind
 from ._settings import settings
+from ._unmigrated import advising_migrate
 
 Dialect = Literal["postgres", "mysql", "sqlite"]
 Row = tuple[Any, ...]
@@ -131,12 +132,14 @@ class Database:
         return f'"{settings.schema}".{name}' if self.dialect == "postgres" else f"sendoff_{name}"
 
     async def query(self, sql: str, *parameters: object) -> list[Row]:
-        rows = await self._run(*self._bind(sql, parameters), fetch=True)
+        with advising_migrate():
+            rows = await self._run(*self._bind(sql, parameters), fetch=True)
         return [tuple(row.values() if isinstance(row, Mapping) else row) for row in rows]
 
     async def execute(self, sql: str, *parameters: object) -> Any:
         """Returns the number of rows changed, except with asyncpg."""
-        return await self._run(*self._bind(sql, parameters), fetch=False)
+        with advising_migrate():
+            return await self._run(*self._bind(sql, parameters), fetch=False)
 
     def _bind(self, sql: str, parameters: Row) -> tuple[str, Row]:
         if self.dialect != "mysql" or not parameters:

@@ -57,6 +57,11 @@ async def migrate(connection: Any, /, *, trigger: bool = True) -> None:
 
     Several processes may run it at once.
     """
+    if type(connection).__name__ == "MockConnection":
+        raise InvalidInput(
+            "migrate needs a database; for `alembic upgrade --sql`, emit the statements of sendoff.schema()"
+        )
+
     db = await database(connection)
     if db.dialect == "postgres":
         await _migrate_postgres(db)

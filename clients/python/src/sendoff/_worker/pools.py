@@ -75,7 +75,7 @@ def limits(concurrency: int | None, pool_size: int | None, is_sqlite: bool) -> L
         concurrency = 1 if is_sqlite else half
     else:
         _values.count("concurrency", concurrency, 1000)
-        if pool_size and concurrency >= pool_size and not (is_sqlite and concurrency == 1):
+        if pool_size and concurrency > 1 and concurrency >= pool_size:
             raise InvalidInput(
                 f"the concurrency is {concurrency}, but must be below the pool's size of {pool_size}, "
                 "or handlers could take every connection"
