@@ -37,6 +37,8 @@ collect_ignore = (
         "test_switchover.py",
     ]
 )
+if django.VERSION < (6, 0):
+    collect_ignore.append("test_django_tasks.py")
 
 
 class Store:

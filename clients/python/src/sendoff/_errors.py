@@ -51,6 +51,13 @@ class Reject(SendoffError):
     _is_undecodable = False
 
 
+def undecodable(reason: str) -> Reject:
+    """The relay tries such a message again after a deploy."""
+    reject = Reject(reason)
+    reject._is_undecodable = True
+    return reject
+
+
 class RetryAfter(SendoffError):
     """Raise this in a worker's handler to be called again later, at most in a day, without using an attempt.
 

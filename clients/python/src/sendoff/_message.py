@@ -8,13 +8,16 @@ from collections.abc import Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any
+from typing import Any, TypeVar, overload
 from uuid import UUID
 
 from . import _values
-from ._errors import InvalidInput, Reject
+from ._decode import decode
+from ._errors import InvalidInput, undecodable
 from ._settings import settings
 from ._values import Identifier
+
+T = TypeVar("T")
 
 # None is a JSON value, so it cannot mean "not given".
 UNSET: Any = object()
@@ -37,14 +40,23 @@ class Message:
     body: bytes = field(default=b"", repr=False)
     due_at: datetime | None = None
 
-    def json(self) -> Any:
-        """Parses the body. Raises `Reject` if it is not JSON, since a retry would not help."""
+    @overload
+    def json(self) -> Any: ...
+
+    @overload
+    def json(self, kind: type[T]) -> T: ...
+
+    def json(self, kind: Any = Any) -> Any:
+        """Parses the body, optionally into a dataclass or Pydantic model.
+
+        Raises `Reject` if it is not JSON or does not match, since a retry would not help.
+        """
         try:
-            return _json.loads(self.body)
+            return decode(kind, _json.loads(self.body), "body")
+        except InvalidInput:
+            raise
         except (ValueError, RecursionError):
-            reject = Reject("the body is not JSON")
-            reject._is_undecodable = True
-            raise reject from None
+            raise undecodable("the body is not JSON") from None
 
 
 def new_id() -> str:

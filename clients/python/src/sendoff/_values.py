@@ -3,8 +3,11 @@
 import json
 import re
 from collections.abc import Mapping
+from dataclasses import fields, is_dataclass
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
+from enum import Enum
+from typing import Any
 from uuid import UUID
 
 from ._errors import InvalidInput
@@ -106,7 +109,13 @@ def due_time(due_at: datetime | None, delay: timedelta | None) -> datetime | Non
     raise InvalidInput("the due time must be between 0001-01-01 and 9999-12-30")
 
 
-def _json_default(value: object) -> str:
+def _json_default(value: Any) -> object:
+    if isinstance(value, Enum):
+        return value.value
+    if hasattr(type(value), "model_dump"):
+        return value.model_dump(mode="json", by_alias=True, round_trip=True)
+    if is_dataclass(type(value)) and not isinstance(value, BaseException):
+        return {field.name: getattr(value, field.name) for field in fields(value)}
     if isinstance(value, date | time):
         return value.isoformat()
     if isinstance(value, UUID | Decimal):

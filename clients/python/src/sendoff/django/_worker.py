@@ -5,6 +5,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from datetime import datetime, timedelta
 from typing import Any
 
+from django import VERSION
 from django.db import DEFAULT_DB_ALIAS, close_old_connections, connections, reset_queries
 from django.utils import timezone, translation
 from django.utils.module_loading import autodiscover_modules
@@ -22,7 +23,7 @@ class Worker(blocking.Worker):
         self.using = using
 
     def start(self) -> None:
-        autodiscover_modules("subscribers")
+        self._discover()
         try:
             super().start()
         except SendoffError as error:
@@ -30,7 +31,7 @@ class Worker(blocking.Worker):
             raise
 
     def drain(self, connection: Any = None, /, *, advance: timedelta | None = None, attempt: int = 1) -> int:
-        autodiscover_modules("subscribers")
+        self._discover()
         with locale_restored():
             return super().drain(
                 connections[self.using] if connection is None else connection, advance=advance, attempt=attempt
@@ -39,10 +40,19 @@ class Worker(blocking.Worker):
     def run_tick(
         self, name: str, connection: Any = None, /, *, at: datetime, since: datetime | None = None, attempt: int = 1
     ) -> int:
-        autodiscover_modules("subscribers")
+        self._discover()
         connection = connections[self.using] if connection is None else connection
         with locale_restored():
             return super().run_tick(name, connection, at=at, since=since, attempt=attempt)
+
+    def _discover(self) -> None:
+        autodiscover_modules("subscribers")
+        if VERSION >= (6, 0):
+            from django.tasks import task_backends
+
+            for backend in task_backends.all():
+                if hasattr(backend, "_subscribe_sendoff"):
+                    backend._subscribe_sendoff(self)
 
     def _adopt(self, handler: Handler) -> Handler:
         checked = super()._adopt(handler)

@@ -1,0 +1,72 @@
+"""Dataclasses, enums and Pydantic models as bodies."""
+
+from dataclasses import dataclass, field
+from datetime import datetime, timezone
+from decimal import Decimal
+from enum import Enum
+from typing import Literal
+from uuid import UUID, uuid4
+
+import drivers
+import pytest
+
+import sendoff
+from sendoff._outbox import build_from
+
+
+class Size(Enum):
+    SMALL = "s"
+
+
+@dataclass
+class Line:
+    count: int
+    size: Size = Size.SMALL
+    price: Decimal | None = None
+
+
+@dataclass
+class Order:
+    id: UUID
+    at: datetime
+    lines: "list[Line]"
+    notes: dict[int, tuple[Literal["gift"], float]] = field(default_factory=dict)
+
+
+def message(value):
+    return build_from({"topic": "t", "json": value})
+
+
+def check_mismatch(kind, value, text):
+    with pytest.raises(sendoff.Reject, match=text) as raised:
+        message(value).json(kind)
+    assert raised.value._is_undecodable and "secret" not in str(raised.value)
+
+
+def test_a_dataclass_arrives_as_it_was_sent():
+    order = Order(uuid4(), datetime.now(timezone.utc), [Line(1), Line(2, price=Decimal("0.10"))], {1: ("gift", 0.5)})
+    assert message(order).json(Order) == order
+    assert message(Line(1)).json() == {"count": 1, "size": "s", "price": None}
+    assert message({"count": 1, "added": "later"}).json(Line) == Line(1)
+
+
+def test_a_mismatch_is_undecodable_and_names_only_the_field():
+    check_mismatch(Line, ["secret"], "body does not match Line")
+    check_mismatch(Line, {}, "body.count is missing")
+    for name, value in [("count", "secret"), ("count", True), ("count", None), ("size", "secret"), ("price", "secret")]:
+        check_mismatch(list[Line], [{"count": 1, name: value}], f"{name} does not match")
+
+    with pytest.raises(sendoff.InvalidInput, match="complex"):
+        message(1).json(complex)
+
+
+@drivers.slow
+def test_a_pydantic_model_arrives_as_it_was_sent():
+    from pydantic import BaseModel, Field
+
+    class Parcel(BaseModel, strict=True):
+        sent_at: datetime = Field(alias="sentAt")
+
+    parcel = Parcel(sentAt=datetime.now(timezone.utc))
+    assert message([parcel]).json(list[Parcel]) == [parcel]
+    check_mismatch(Parcel, {"sentAt": "secret"}, "at sentAt")
