@@ -1,14 +1,18 @@
 // Writes to the application's logger, whichever order of arguments it takes.
 
+import { inspect } from "node:util";
 import { invalid } from "./errors.js";
 
 const LEVELS = ["debug", "info", "warn", "error"] as const;
 export type Level = (typeof LEVELS)[number];
 
-/** `console`, a logger of pino or winston, or any object whose methods take a message and its fields. */
+/** `console`, a logger of pino, winston or NestJS, or any object whose methods take a message and its fields. */
 export type Logger =
   | Record<Level, (message: string, fields: Fields) => unknown>
-  | (Record<Level, unknown> & { bindings(): unknown });
+  | (Record<Level, unknown> & { bindings(): unknown })
+  | NestLogger;
+
+type NestLogger = Record<"debug" | "log" | "warn" | "error", (message: string, stack?: string) => unknown>;
 
 /** An exception is in the field `err`. */
 export type Fields = Record<string, unknown>;
@@ -23,12 +27,16 @@ export const print: Log = (_, message, fields = {}) => {
 };
 
 export function logTo(logger: Logger): Log {
-  if (LEVELS.some((level) => typeof Object(logger)[level] !== "function")) throw invalid(`the logger needs the methods ${LEVELS.join(", ")}`);
+  const methods = Object(logger) as Record<string, () => unknown>;
+  const isNest = !methods["info"] && Boolean(methods["log"]);
+  const methodFor = (level: Level): (() => unknown) => methods[isNest && level === "info" ? "log" : level]!;
+  if (LEVELS.some((level) => typeof methodFor(level) !== "function")) throw invalid(`the logger needs the methods ${LEVELS.join(", ")}`);
+
   return async (level, message, fields = {}) => {
-    // The console prints every level, and the worker has already logged this failure.
-    if (logger === console && level === "debug" && fields["event"] === "publish_failed") return;
+    // These two print every level, and the worker has already logged this failure.
+    if ((logger === console || isNest) && level === "debug" && fields["event"] === "publish_failed") return;
     try {
-      await Reflect.apply(logger[level] as () => unknown, logger, argumentsFor(logger, message, fields));
+      await Reflect.apply(methodFor(level), logger, isNest ? nestArguments(message, fields) : argumentsFor(logger, message, fields));
     } catch {
       print(level, message, fields);
     }
@@ -42,6 +50,12 @@ function argumentsFor(logger: object, message: string, fields: Fields): unknown[
   // winston would write an error as {}.
   const { err, ...others } = fields;
   return [{ ...others, message, ...(err instanceof Error ? { stack: err.stack } : { err }) }];
+}
+
+/** NestJS takes a stack after an error's message. Its older versions would print the fields as another message. */
+function nestArguments(message: string, { err, ...others }: Fields): string[] {
+  const text = Object.keys(others).length > 0 ? `${message} ${JSON.stringify(others)}` : message;
+  return err === undefined ? [text] : [text, inspect(err)];
 }
 
 /** The console's first argument is a format string. */

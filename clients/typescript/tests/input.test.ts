@@ -58,6 +58,11 @@ test("json sets the content type unless there is one", () => {
   assert.deepEqual(stored({ topic: "t", json: 1, headers }).headers, headers);
 });
 
+test("an undefined header is left out", () => {
+  const headers = { "request-id": undefined, "Content-Type": undefined, empty: "" };
+  assert.deepEqual(stored({ topic: "t", json: 1, headers }).headers, { empty: "", "content-type": "application/json" });
+});
+
 test("mistakes in a message are refused without quoting the payload", () => {
   const circular: Record<string, unknown> = {};
   circular["private"] = circular;

@@ -18,6 +18,12 @@ const loggers: Record<string, (stream: PassThrough) => Promise<Logger>> = {
   console: async () => console,
   "a logger that throws": async () => ({ debug: assert.fail, info: assert.fail, warn: assert.fail, error: async () => assert.fail() }),
   ...(isFull && {
+    async NestJS(stream) {
+      const nest = await import("@nestjs/common");
+      const write = (...values: unknown[]): boolean => stream.write(values.join(" "));
+      nest.Logger.overrideLogger({ debug: write, log: write, warn: write, error: write });
+      return new nest.Logger("Sendoff");
+    },
     pino: async (stream) => (await import("pino")).pino<never>(stream),
     winston: (stream) => import("winston").then(({ createLogger, transports }) => createLogger({ transports: new transports.Stream({ stream }) })),
   }),
