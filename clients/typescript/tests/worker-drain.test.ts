@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
+import mysql from "mysql2/promise";
 import { barrier, type Connection, type Delivery, migrate, send, Worker } from "sendoff";
 import { drivers } from "./drivers.ts";
 import { count, isFull } from "./support.ts";
@@ -60,6 +61,18 @@ for (const driver of [...drivers, ...more]) {
     });
   });
 }
+
+test("mysql2's nestTables does not affect a drain", { skip: !isFull && "runs in ./test full" }, async (t) => {
+  const { db, send: sendNow, stops } = await shop(t, drivers[1]);
+  const pool = mysql.createPool({ uri: db.url, nestTables: true });
+  const knex = (await import("knex")).default({ client: "mysql2", connection: { uri: db.url, nestTables: "_" } as object });
+  stops.push(() => pool.end(), () => knex.destroy());
+
+  for (const database of [pool, knex]) {
+    await sendNow({ topic: "t" });
+    assert.equal(await new Worker(database).subscribe("s", "t", () => {}).drain(), 1);
+  }
+});
 
 test("handlers that send in a loop are reported", async (t) => {
   const { worker, send: sendNow } = await shop(t, drivers[2]);

@@ -101,6 +101,9 @@ export function setIsolation(isolation: Isolation): string {
   return `SET TRANSACTION ISOLATION LEVEL ${isolation}`;
 }
 
+/** Overrides the settings with which a pool of mysql2 changes the shape of rows. */
+export const PLAIN_ROWS = { rowsAsArray: false, nestTables: false };
+
 /** Reads the first element of what mysql2 returns. */
 export function mysqlResult(result: unknown): Result {
   if (Array.isArray(result)) return { rows: result as Row[] };

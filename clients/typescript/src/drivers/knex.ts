@@ -1,5 +1,5 @@
 import { without } from "./commits.js";
-import { type AsyncDriver, type Dialect, mysqlResult, type Result, type Row, type Transact, type Value } from "./driver.js";
+import { type AsyncDriver, type Dialect, mysqlResult, PLAIN_ROWS, type Result, type Row, type Transact, type Value } from "./driver.js";
 import { type PgPool, surviveLostConnections } from "./pg.js";
 import { sessionOf } from "./session.js";
 
@@ -13,7 +13,7 @@ export interface Knex {
   };
   isTransaction?: boolean;
   isCompleted?(): boolean;
-  raw(sql: string, values?: Value[]): Promise<unknown>;
+  raw(sql: string, values?: Value[]): Promise<unknown> & { options(options: object): Promise<unknown> };
   transaction<T>(work: (tx: { commit: unknown }) => Promise<T>, options: { connection: unknown; isolationLevel: unknown }): Promise<T>;
 }
 
@@ -42,8 +42,8 @@ export function knex(db: Knex): AsyncDriver | undefined {
     async execute({ sql, values }) {
       let result: unknown;
       try {
-        if (values.length > 0) result = await db.raw(sql, values);
-        else result = await db.raw(dialect === "postgres" ? sql.replaceAll("?", "\\?") : sql);
+        const raw = values.length > 0 ? db.raw(sql, values) : db.raw(dialect === "postgres" ? sql.replaceAll("?", "\\?") : sql);
+        result = await (dialect === "mysql" ? raw.options(PLAIN_ROWS) : raw);
       } catch (error) {
         throw withoutValues(error);
       }

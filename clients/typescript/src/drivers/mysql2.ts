@@ -1,5 +1,5 @@
 import { transactionEnded } from "../errors.js";
-import { type AsyncDriver, ended, mysqlResult, type Statement, type Value } from "./driver.js";
+import { type AsyncDriver, ended, mysqlResult, PLAIN_ROWS, type Statement, type Value } from "./driver.js";
 import { pooledTransaction } from "./pooled.js";
 
 type Callback = (error: Error | null, result?: unknown) => void;
@@ -38,7 +38,7 @@ function executeIfOpen(core: Core, { sql, values }: Statement): Promise<unknown>
     // This refreshes the status: a deadlock rolls back, but an error packet has no status.
     core.query("DO 0", () => {});
     const done: Callback = (error, result) => (error ? reject(error) : resolve(result));
-    const command = core.execute({ sql, rowsAsArray: false }, values, done);
+    const command = core.execute({ sql, ...PLAIN_ROWS }, values, done);
     const start = command.start.bind(command);
     command.start = (...given) => {
       if (isOpen(core.serverStatus)) return start(...given);
@@ -61,11 +61,11 @@ export function mysql2Connection(client: Mysql2Connection): AsyncDriver {
         }
         // MySQL cannot prepare CREATE TRIGGER.
         const plain = values.length === 0 && !returnsRows;
-        const [result] = await (plain ? client.query(sql) : client.execute({ sql, rowsAsArray: false }, values));
+        const [result] = await (plain ? client.query(sql) : client.execute({ sql, ...PLAIN_ROWS }, values));
         return mysqlResult(result);
       } finally {
         // Each size of batch is another prepared statement, and the server limits their number.
-        if (values.length > CACHED_VALUES_MAX) client.connection?.unprepare({ sql, rowsAsArray: false });
+        if (values.length > CACHED_VALUES_MAX) client.connection?.unprepare({ sql, ...PLAIN_ROWS });
       }
     },
   };

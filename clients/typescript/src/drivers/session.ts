@@ -99,7 +99,7 @@ async function kill(core: Mysql2Core, { session, server }: Row): Promise<void> {
   other.on("error", () => {});
   const timer = setTimeout(destroy, KILL_MS, other);
   const ask = (sql: string): Promise<unknown[][]> =>
-    new Promise((resolve, reject) => other.query({ sql, rowsAsArray: true }, (error, rows) => (error ? reject(error) : resolve(rows))));
+    new Promise((resolve, reject) => other.query({ sql, rowsAsArray: true, nestTables: false }, (error, rows) => (error ? reject(error) : resolve(rows))));
   try {
     // After a failover, the number may be another session's.
     if (String(await ask(`SELECT ${MYSQL_SERVER}`)) === String(server)) await ask(`KILL ${Number(session)}`);
