@@ -1,13 +1,17 @@
 // The relay connects as the application's pool does.
 
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { readdirSync, readFileSync, rmSync, statSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { after, before, describe, test, type TestContext } from "node:test";
 import pg from "pg";
 import { barrier, type Connection, Worker } from "sendoff";
 import { allDrivers } from "./drivers.ts";
 import { type Server, startServer } from "./server.ts";
 import { binary, cli, count, isFull, until } from "./support.ts";
-import { lastRelay, recordingLogger, shop } from "./worker-support.ts";
+import { folder as temporaryFolder, lastRelay, recordingLogger, shop } from "./worker-support.ts";
 
 process.env["SENDOFF_LOG_LEVEL"] = "warn";
 
@@ -84,6 +88,32 @@ describe("on a server with a socket and passwords", { skip: !isFull && "runs in 
     await start(t, sql, () => sql.end());
     await handleOne();
     await assert.rejects(start(t, postgres({ path: `${db.folder}/proxy` }), () => {}), /option `store`/);
+  });
+
+  test("the start names the TLS settings that need store", async (t) => {
+    const pool = new pg.Pool({ connectionString: db.url, ssl: { minVersion: "TLSv1.3", key: "secret", rejectUnauthorized: true } });
+    await assert.rejects(start(t, pool, () => pool.end()), /pool's ssl\.minVersion, ssl\.key: .*option `store`/);
+  });
+
+  test("the relay reconnects after its file of certificates is deleted", async (t) => {
+    const data = join(db.folder, "data");
+    const request = "req -x509 -newkey rsa:2048 -nodes -keyout server.key -out server.crt -subj /CN=localhost -addext subjectAltName=DNS:localhost";
+    execFileSync("openssl", request.split(" "), { cwd: data, uid: statSync(data).uid, stdio: "ignore" });
+    await db.query("ALTER SYSTEM SET ssl = on");
+    await db.restart();
+
+    const temporary = temporaryFolder(t);
+    const usual = tmpdir();
+    process.env["TMPDIR"] = temporary;
+    t.after(() => (process.env["TMPDIR"] = usual));
+    const pool = new pg.Pool({ connectionString: db.url.replace("127.0.0.1", "localhost"), ssl: { ca: readFileSync(join(data, "server.crt")) } });
+    await start(t, pool, () => pool.end());
+
+    for (const interrupt of [db.restart, () => lastRelay().kill("SIGKILL")]) {
+      rmSync(join(temporary, readdirSync(temporary)[0]), { recursive: true });
+      await interrupt();
+      await handleOne();
+    }
   });
 
   let password: string;

@@ -18,7 +18,7 @@ import { type Drain, drain } from "./drain.js";
 import type { Program } from "./program.js";
 import { type Batch, Relay, type Result } from "./relay.js";
 import { makeTick, type Schedule, scheduleFields, type Tick, type TickTimes } from "./schedule.js";
-import { poolUrl } from "./store.js";
+import { explainMissingStore, poolUrl } from "./store.js";
 import { checkCount, givingUp, type Options, registration, type ScheduleOptions, type SubscribeOptions, type Subscriber, subscriber } from "./subscriber.js";
 import { runTasks } from "./tasks.js";
 import { Turns } from "./turns.js";
@@ -164,7 +164,7 @@ export class Worker<D extends Connection = Connection> {
     } catch (error) {
       if (run.stopping.signal.aborted) return;
       this.#run = undefined;
-      throw error;
+      throw await explainMissingStore(error, this.#resources.database);
     }
   }
 

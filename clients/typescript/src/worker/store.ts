@@ -1,15 +1,13 @@
 // Tells the relay how the pool connects. The relay drops the parameters that only the driver knows.
 
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
-import * as tls from "node:tls";
 import { within } from "../abort.js";
 import type { Connection } from "../connection.js";
 import { type Address, currentAddress } from "../drivers/address.js";
 import type { Dialect } from "../drivers/driver.js";
 import { parsePgUrl } from "../drivers/pg-url.js";
+import { SendoffError } from "../errors.js";
 import { query, run } from "../operation.js";
+import { rootsFile } from "./roots.js";
 
 type Parameters = Record<string, unknown>;
 
@@ -27,6 +25,18 @@ export async function poolUrl(database: Connection, dialect: Dialect): Promise<s
   const address = await within(PASSWORD_MS, currentAddress(database));
   if (!address || address["stream"]) return undefined;
   return dialect === "postgres" ? postgresUrl(address) : mysqlUrl(address);
+}
+
+/** If the relay asks for a store, adds the settings that kept the pool from having a URL. */
+export async function explainMissingStore(error: unknown, database: Connection): Promise<unknown> {
+  if (!(error instanceof SendoffError) || !error.message.includes("option `store`")) return error;
+
+  const address = await within(PASSWORD_MS, currentAddress(database)).catch(() => undefined);
+  const settings = untranslatable(address?.["ssl"]).map((name) => `ssl.${name}`);
+  if (address?.["stream"]) settings.push("own streams");
+  if (settings.length === 0) return error;
+
+  return new SendoffError(error.code, `the relay cannot use the pool's ${settings.join(", ")}: ${error.message}`);
 }
 
 /** It only appends to a connection string, so that the relay can recognize a `store` with the same text. */
@@ -48,7 +58,7 @@ function postgresUrl(address: Address): string | undefined {
   const asked = own.get("sslmode") ?? (hasFiles || own.get("ssl")) ?? ssl ?? process.env["PGSSLMODE"];
   if (!asked || ["disable", "false", "0"].includes(asked as string)) return withQuery(url, usual);
   const { ca, rejectUnauthorized = asked !== "no-verify" } = Object(asked);
-  if (!isTranslatable(asked)) return undefined;
+  if (untranslatable(asked).length > 0) return undefined;
   if (!rejectUnauthorized || process.env["NODE_TLS_REJECT_UNAUTHORIZED"] === "0") return withQuery(url, { ...usual, sslmode: "require" });
   const sslrootcert = own.get("sslrootcert") ?? rootsFile(ca);
   return sslrootcert && withQuery(url, { ...usual, sslmode: "verify-full", sslrootcert });
@@ -72,40 +82,20 @@ function mysqlUrl({ uri, host, port, user, password, database, socketPath, ssl }
   const url = withQuery(base, { ...others, socket: socketPath || ownSocket });
   if (!ssl) return url;
   const { ca, rejectUnauthorized = true, verifyIdentity } = Object(ssl);
-  if (!isTranslatable(ssl)) return undefined;
+  if (untranslatable(ssl).length > 0) return undefined;
   if (!rejectUnauthorized) return withQuery(url, { "ssl-mode": "required" });
   const roots = rootsFile(ca);
   return roots && withQuery(url, { "ssl-mode": ca && !verifyIdentity ? "verify_ca" : "verify_identity", "ssl-ca": roots });
 }
 
 /** pg makes `key` non-enumerable. */
-function isTranslatable(ssl: unknown): boolean {
-  return typeof ssl !== "object" || Object.getOwnPropertyNames(ssl).every((name) => TLS_OPTIONS.includes(name) || !Object(ssl)[name]);
+function untranslatable(ssl: unknown): string[] {
+  if (!ssl || typeof ssl !== "object") return [];
+  return Object.getOwnPropertyNames(ssl).filter((name) => !TLS_OPTIONS.includes(name) && Reflect.get(ssl, name));
 }
 
 /** A later parameter replaces an earlier one. */
 function withQuery(url: string, parameters: Parameters): string {
   const pairs = Object.entries(parameters).filter(([, value]) => value).map(([name, value]) => `${name}=${encodeURIComponent(String(value))}`);
   return pairs.length === 0 ? url : `${url.replace(/[?&]$/, "")}${/\?./.test(url) ? "&" : "?"}${pairs.join("&")}`;
-}
-
-const files = new Map<string, string>();
-
-/** Writes the certificates that the pool trusts, since a slim image has none. Returns undefined on a read-only disk. */
-function rootsFile(ca: unknown): string | undefined {
-  try {
-    const extra = process.env["NODE_EXTRA_CA_CERTS"];
-    const text = [ca ?? tls.getCACertificates?.() ?? [...tls.rootCertificates, extra ? readFileSync(extra) : ""]].flat().join("\n");
-    // Node.js was told to use OpenSSL's.
-    if (!text) return undefined;
-    if (!files.has(text)) {
-      const folder = mkdtempSync(join(tmpdir(), "sendoff-"));
-      process.once("exit", () => rmSync(folder, { recursive: true, force: true }));
-      writeFileSync(join(folder, "roots.pem"), text);
-      files.set(text, join(folder, "roots.pem"));
-    }
-    return files.get(text);
-  } catch {
-    return undefined;
-  }
 }
