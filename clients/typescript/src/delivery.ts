@@ -1,4 +1,5 @@
 import { Reject } from "./errors.js";
+import { checkBody, type StandardSchema } from "./standard-schema.js";
 
 /** A message as its consumer sees it. Source and id identify it, and stay the same when it is delivered again. */
 export interface Delivery {
@@ -8,6 +9,10 @@ export interface Delivery {
   readonly key: string | null;
   readonly headers: Readonly<Record<string, string>>;
   readonly body: Buffer;
+  /** Parses the body, and returns the schema's output. Throws an undecodable `Reject` if it does not match. */
+  json<T>(schema: StandardSchema<T>): T;
+  /** The same for a schema that may be asynchronous. */
+  json<T>(schema: StandardSchema<T>, options: { async: true }): Promise<T>;
   /** Parses the body, without checking that it is a `T`. Throws `Reject` if it is not JSON. */
   json<T = unknown>(): T;
 }
@@ -15,7 +20,7 @@ export interface Delivery {
 const decoder = new TextDecoder("utf-8", { fatal: true });
 
 export function withJson<M extends Omit<Delivery, "json">>(message: M): M & Delivery {
-  function json(): unknown {
+  function parse(): unknown {
     try {
       return JSON.parse(decoder.decode(message.body));
     } catch {
@@ -23,6 +28,12 @@ export function withJson<M extends Omit<Delivery, "json">>(message: M): M & Deli
       throw new Reject("the body is not JSON", { undecodable: true });
     }
   }
+
+  function json(schema?: StandardSchema, options?: { async: true }): unknown {
+    if (schema === undefined) return parse();
+    return options?.async ? Promise.resolve().then(() => checkBody(schema, parse(), true)) : checkBody(schema, parse(), false);
+  }
+
   // Not enumerable, so that tests can compare a delivery with a plain object.
   return Object.defineProperty(message, "json", { value: json }) as M & Delivery;
 }

@@ -12,6 +12,7 @@ export type { Message } from "./message.js";
 export { cancel, send, sendAll, sendOnce } from "./outbox.js";
 export { sendInOwnTransaction } from "./own-transaction.js";
 export { migrate, schema } from "./schema.js";
+export type { StandardSchema } from "./standard-schema.js";
 export { type RequestHeaders, verify, type VerifyOptions } from "./webhook.js";
 export type { Around, AttemptContext, CallContext, GiveUpContext, HandlerContext } from "./worker/context.js";
 export type { Schedule, Tick } from "./worker/schedule.js";

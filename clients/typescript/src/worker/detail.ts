@@ -1,6 +1,7 @@
 // The whole text of an error and its causes. It may quote the payload, so only those who may see bodies get it.
 
 import { stripVTControlCharacters } from "node:util";
+import { Reject } from "../errors.js";
 
 const ERRORS_MAX = 16;
 /** The relay keeps 8 KiB. The rest is for line feeds and the last line. */
@@ -17,6 +18,7 @@ export function detail(thrown: unknown): string {
     const cause: unknown = orUndefined(() => Object(error).cause ?? (error instanceof Error ? Object(error).original : undefined));
     if (cause !== undefined && cause !== null) visit(cause, "caused by ");
     orUndefined(() => Object(error).errors?.slice(0, ERRORS_MAX).forEach((member: unknown) => visit(member, "includes ")));
+    orUndefined(() => error instanceof Reject && Object(error).issues?.forEach((issue: unknown) => visit(issue, "at ")));
   }
   visit(thrown, "");
   return fit([...texts.values()].slice(0, ERRORS_MAX)) + (texts.size > ERRORS_MAX ? "\nand more errors" : "");
