@@ -1,5 +1,6 @@
 // Runs a handler in a transaction that also records its messages in the inbox, so that each is applied once.
 
+import { ambientOf, runInAmbient } from "./ambient.js";
 import { checkClaims } from "./claim.js";
 import type { Connection, SyncConnection } from "./connection.js";
 import type { Delivery } from "./delivery.js";
@@ -14,6 +15,8 @@ import { Supervisor } from "./supervisor.js";
 export type Work = (tx: object, delivery: Delivery) => unknown;
 
 export interface Attempt {
+  /** The application's pool, even if a test drains another connection. */
+  database: Connection;
   consumer: string;
   deliveries: Delivery[];
   work: Work;
@@ -37,7 +40,7 @@ export function checkWork(driver: { sync: boolean }, work: unknown): void {
 }
 
 /** Applies the new ones among the deliveries, in one transaction. */
-export async function applyOnce(driver: Driver, { consumer, deliveries, work }: Attempt, supervisor = new Supervisor()): Promise<void> {
+export async function applyOnce(driver: Driver, { database, consumer, deliveries, work }: Attempt, supervisor = new Supervisor()): Promise<void> {
   if (driver.sync && driver.inTransaction()) {
     throw invalid("the connection is in another transaction, so the handler cannot commit");
   }
@@ -45,11 +48,15 @@ export async function applyOnce(driver: Driver, { consumer, deliveries, work }: 
   function call(tx: object, delivery: Delivery): unknown {
     // A handler's ROLLBACK must not return into an earlier message.
     supervisor.savepoint.isSet = false;
+    supervisor.hasCalledHandler = true;
     return work(tx, delivery);
   }
   async function callAsync(tx: object, delivery: Delivery): Promise<void> {
+    const ambient = ambientOf(database, supervisor.log);
+    const handle = async (): Promise<void> => refuseGenerator(await call(tx, delivery));
+
     supervisor.checkRunning();
-    refuseGenerator(await call(tx, delivery));
+    await (ambient ? runInAmbient(ambient, tx, handle, committed) : handle());
     supervisor.checkRunning();
   }
 
@@ -65,7 +72,7 @@ export async function applyOnce(driver: Driver, { consumer, deliveries, work }: 
     }, supervisor);
   }
   const keys = deliveries.map(keyOf);
-  return supervisor.transact(driver, keys, async (tx, added) => {
+  const committed = supervisor.transact(driver, keys, async (tx, added) => {
     if (driver.dialect === "postgres") {
       const isNew = added ? [...String(added)].map((digit) => digit === "1") : await run(tx, () => recordAll(keys));
       for (const [position, delivery] of deliveries.filter((_, index) => isNew[index]).entries()) {
@@ -82,6 +89,7 @@ export async function applyOnce(driver: Driver, { consumer, deliveries, work }: 
       await run(tx, () => guard.finish(supervisor.log));
     }
   });
+  return committed;
 }
 
 /** Returns a guard if the message is new. One at a time, or an early commit would take along the records of later messages. */

@@ -54,7 +54,7 @@ export function handler<D extends Connection>(
       throw error;
     }
     try {
-      await tolerating(() => applyOnce(driver, { consumer, deliveries: [delivery], work: work as Work }));
+      await tolerating(() => applyOnce(driver, { database, consumer, deliveries: [delivery], work: work as Work }));
     } catch (error) {
       const verdict = verdictOf(error);
       if (verdict instanceof Reject) return { status: 422, reason: verdict.message };

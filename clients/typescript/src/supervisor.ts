@@ -11,6 +11,7 @@ import { ALLOW_COMMIT, checkCursor, endedEarly, failedCommit, FORBID_COMMIT } fr
 import { type InboxKey, recordingCall } from "./inbox.js";
 import { type Log, print } from "./log.js";
 import { execute, type Operation, query, readText, run } from "./operation.js";
+import { endOwnSession, hasBecomeReadOnly, isReadOnlyError } from "./read-only.js";
 
 export interface Deadline {
   timeoutMs: number;
@@ -37,10 +38,13 @@ export class Supervisor implements Supervision {
   readonly claims: Claim[];
   readonly isolation: Isolation | undefined;
   readonly log: Log;
+  hasCalledHandler = false;
   hasCommitted = false;
   closesAtCommit = false;
   /** Undefined if the driver hides its connection. */
   wasDisconnected: boolean | undefined;
+  /** Whether the transaction failed because its server is read-only. */
+  wasReadOnly = false;
   serverTimeout: Error | undefined;
   readonly #abort: Abort | undefined;
   #held: { session: Session; unwatch(): boolean } | undefined;
@@ -78,6 +82,21 @@ export class Supervisor implements Supervision {
     if (this.#abort?.reason) this.#endSession();
   }
 
+  async discardIfReadOnly(error: unknown, tx: object): Promise<void> {
+    if (!isReadOnlyError(error)) return;
+
+    try {
+      // A handler's error may be its own fault, as when it writes to a replica.
+      this.wasReadOnly = !this.hasCalledHandler || (await run(tx as Connection, hasBecomeReadOnly));
+      if (!this.wasReadOnly) return;
+
+      if (this.#held) this.#endSession();
+      else await run(tx as Connection, endOwnSession);
+    } catch {
+      // The connection is closed, or its next transaction tries again.
+    }
+  }
+
   /** Keeps a handler that was given up from going on to the next message. */
   checkRunning(): void {
     if (!this.#isRunning) throw endedEarly();
@@ -106,6 +125,7 @@ export class Supervisor implements Supervision {
         return true;
       } catch (error) {
         failure = { error };
+        if (driver.dialect !== "sqlite") await this.discardIfReadOnly(error, tx);
         if (abort?.reason && !this.#ending && this.#identity) {
           await cancelUntil(run(tx as Connection, () => query("SELECT 1")), driver, this.#identity);
           // Meanwhile the handler may have queued another statement.
@@ -121,6 +141,8 @@ export class Supervisor implements Supervision {
       // Knex resolves, without a value, if the handler calls `rollback()`.
       if (!(await transaction)) throw endedEarly();
     } catch (error) {
+      // MySQL can refuse the COMMIT. The connection is back in the pool by now, and its next transaction discards it.
+      if (driver.dialect === "mysql" && !failure) this.wasReadOnly = isReadOnlyError(error);
       // The error of a rollback would hide the handler's.
       if (!this.hasCommitted) throw failure ? failure.error : failedCommit(error);
       this.log("error", "a callback failed after the commit, so the message is applied and will not be retried", { err: error });

@@ -67,6 +67,8 @@ export interface Supervision {
   hasCommitted: boolean;
   /** Names the transaction's session, if possible before its BEGIN, which can hang too. */
   hold(session: Session | undefined): void;
+  /** Closes the connection if the error shows that its server is read-only. A driver calls it if `opening` fails. */
+  discardIfReadOnly(error: unknown, tx: object): Promise<void>;
 }
 
 /** Begins, calls `work`, and commits or rolls back. Once `work` has failed, its handle must refuse statements. */

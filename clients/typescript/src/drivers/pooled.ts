@@ -29,7 +29,10 @@ export async function pooledTransaction<T>(
   try {
     supervision?.hold(sessionOf(connection));
     if (dialect === "mysql" && supervision?.isolation) await connection.query(setIsolation(supervision.isolation));
-    const begun = await connection.query(opening ? `BEGIN; ${opening}` : "BEGIN");
+    const begun = await connection.query(opening ? `BEGIN; ${opening}` : "BEGIN").catch(async (error: unknown) => {
+      await supervision?.discardIfReadOnly(error, tx);
+      throw error;
+    });
     const opened = opening ? ([begun as Result | Result[]].flat().at(-1)?.rows[0] ?? {}) : undefined;
     const result = await work(tx, opened).finally(() => ended.add(tx));
     await connection.query(opening ? `${supervision.closing}; COMMIT` : "COMMIT");

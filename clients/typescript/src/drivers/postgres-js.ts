@@ -46,7 +46,11 @@ function transact<T>(sql: PostgresJs, work: (tx: object, opened?: Row) => Promis
     const query = tx.unsafe(supervision.opening, [], { onexecute });
     isVersion3 = !("connection" in query);
     if (!isVersion3) supervision.hold({ end: () => query.connection?.destroy(), watch: () => () => Boolean(query.connection?.closed) });
-    const opened = (await query).flat().at(-1) ?? {};
+    const results = await query.catch(async (error: unknown) => {
+      await supervision.discardIfReadOnly(error, tx);
+      throw error;
+    });
+    const opened = results.flat().at(-1) ?? {};
     return work(isVersion3 ? confined(tx, () => isWorking && isHeld()) : tx, opened).finally(() => (isWorking = false));
   };
   return new Promise((resolve, reject) => {

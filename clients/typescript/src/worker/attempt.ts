@@ -6,6 +6,7 @@ import type { Connection } from "../connection.js";
 import type { Driver } from "../drivers/driver.js";
 import { Reject, RetryAfter, SendoffError } from "../errors.js";
 import { query, run } from "../operation.js";
+import { isReadOnlyError } from "../read-only.js";
 import { Supervisor } from "../supervisor.js";
 import { verdictOf } from "../verdict.js";
 import { handle, type Handling } from "./handle.js";
@@ -14,6 +15,7 @@ import { type Subscriber, TRANSACTION_MS_MAX } from "./subscriber.js";
 import type { Turns } from "./turns.js";
 
 const CLEANUP_MS = 3000;
+const POOL_SIZE = { assumed: 10, max: 100 };
 
 export interface Outcome extends Result {
   /** What was thrown, possibly after the commit. */
@@ -48,6 +50,7 @@ export class Attempt {
   /** What the latest call inside the transaction returned. It can outlast the rollback. */
   #working: unknown;
   #hasCommitted = false;
+  #hasMetReadOnly = false;
   /** What an error counts as. */
   #failure: Result["outcome"] = "failed";
 
@@ -97,6 +100,7 @@ export class Attempt {
       await handle({ subscriber, driver, pool, contexts: this.#contexts(), conclude, transact: (work) => (this.#transaction = this.#inTurn(work)) });
       return applied;
     } catch (cause) {
+      if (!this.#transaction && !verdictOf(cause) && isReadOnlyError(cause)) await this.#checkPool(cause);
       return this.#failed(cause);
     } finally {
       if (this.batch.isExclusive) await Promise.allSettled([this.#working]);
@@ -117,29 +121,44 @@ export class Attempt {
     return verdict instanceof Reject ? { outcome: "rejected", undecodable: verdict.undecodable, cause } : { outcome: this.#failure, cause };
   }
 
+  /** A call's own write was refused. Transactions that roll back show whether the pool is to blame, and clear it. */
+  async #checkPool(cause: unknown): Promise<void> {
+    function rollBack(): never {
+      throw cause;
+    }
+
+    // A pool may lend its connections in rotation.
+    for (let left = connectionsToTry(this.#resources.driver); left > 0; left--) {
+      this.#transaction = this.#inTurn(rollBack);
+      await this.#transaction.catch(() => {});
+    }
+
+    // Some pools have discarded the connection themselves. The relay excuses one lost connection.
+    this.#failure = this.#hasMetReadOnly ? "unavailable" : "disconnected";
+  }
+
   #inTurn(work: Work): Promise<void> {
     const { driver, turns } = this.#resources;
     // On SQLite, all of them share one connection.
     return this.subscriber.transaction && driver.dialect !== "sqlite" ? this.#transact(work) : turns.take(() => this.#transact(work));
   }
 
-  async #transact(work: Work): Promise<void> {
+  async #transact(work: Work, discarded = 0): Promise<void> {
+    const { database, driver } = this.#resources;
     const abort = this.#abort;
     const { consumer, deliveries, claims } = this.batch;
     const { timeoutMs, isolation, log } = this.subscriber;
     const supervisor = new Supervisor({ deadline: { timeoutMs: Math.min(timeoutMs, TRANSACTION_MS_MAX), abort }, claims, isolation, log });
-    let hasBegun = false;
     // A call has had its effect, so it must not be repeated for ever.
     const unstarted = this.subscriber.transaction ? "unavailable" : "disconnected";
     // It has timed out while it waited for its turn.
     if (abort.reason && this.subscriber.transaction) this.#failure = unstarted;
     abort.throwIfAborted();
     const begin: Work = (tx, delivery) => {
-      hasBegun = true;
       this.#working = work(tx, delivery);
       return this.#working;
     };
-    const applied = applyOnce(this.#resources.driver, { consumer, deliveries, work: begin }, supervisor);
+    const applied = applyOnce(driver, { database, consumer, deliveries, work: begin }, supervisor);
     try {
       await unlessAborted(applied, abort);
     } catch (thrown) {
@@ -147,13 +166,27 @@ export class Attempt {
       // A commit that was under way may still succeed.
       if (!(await within(CLEANUP_MS, applied.then(() => true, () => false))) && !supervisor.hasCommitted) {
         if (verdictOf(thrown)) throw thrown;
-        const isLost = hasBegun && !wasAbandoned && (supervisor.wasDisconnected ?? (await within(CLEANUP_MS, isUnreachable(this.#resources.database))));
+
+        const hasBegun = supervisor.hasCalledHandler;
+        if (supervisor.wasReadOnly) {
+          this.#hasMetReadOnly = true;
+          // The whole pool may be stale. Going through it now spares a call its repetition.
+          if (!hasBegun && !abort.reason && discarded < connectionsToTry(driver)) return this.#transact(work, discarded + 1);
+          this.#failure = "unavailable";
+          throw thrown;
+        }
+
+        const isLost = hasBegun && !wasAbandoned && (supervisor.wasDisconnected ?? (await within(CLEANUP_MS, isUnreachable(database))));
         this.#failure = isLost ? "disconnected" : hasBegun ? "failed" : unstarted;
         throw supervisor.serverTimeout ?? thrown;
       }
     }
     this.#hasCommitted = true;
   }
+}
+
+function connectionsToTry({ poolSize = POOL_SIZE.assumed }: Driver): number {
+  return Math.min(poolSize, POOL_SIZE.max);
 }
 
 async function isUnreachable(database: Connection): Promise<boolean> {

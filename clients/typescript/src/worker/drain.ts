@@ -34,6 +34,8 @@ const NOW: Record<Dialect, string> = {
 };
 
 export interface Drain {
+  /** The worker's pool. */
+  database: Connection;
   connection: Connection;
   subscribers: Subscriber[];
   advanceMs: number;
@@ -45,7 +47,7 @@ export interface Drain {
 }
 
 /** Returns the number of handler calls. */
-export async function drain({ connection, subscribers, advanceMs, attempt, tick, runTasks }: Drain): Promise<number> {
+export async function drain({ database, connection, subscribers, advanceMs, attempt, tick, runTasks }: Drain): Promise<number> {
   const driver = driverFor(connection);
   const isPool = Boolean(driver.transaction) && driver.inTransaction() !== true;
   const isNested = !isPool && driver.inTransaction() !== false;
@@ -69,7 +71,7 @@ export async function drain({ connection, subscribers, advanceMs, attempt, tick,
         async transact(work: Work) {
           // A savepoint has the level of the test's own transaction.
           const supervisor = new Supervisor({ isolation: isNested ? undefined : one.isolation, log: one.log });
-          await applyOnce(transactions, { consumer, deliveries: [message], work }, supervisor);
+          await applyOnce(transactions, { database, consumer, deliveries: [message], work }, supervisor);
           hasCommitted = true;
         },
       });

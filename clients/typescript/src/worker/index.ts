@@ -202,6 +202,7 @@ export class Worker<D extends Connection = Connection> {
 
   #drain(connection: Connection, options: DrainOptions, tick?: Drain["tick"]): Promise<number> {
     return drain({
+      database: this.#resources.database,
       connection,
       tick,
       subscribers: [...this.#subscribers.values()],
