@@ -26,7 +26,7 @@ export interface Message {
   /** Bytes, or text to send as UTF-8. */
   body?: string | Uint8Array | undefined;
   /** A header whose value is undefined is left out. */
-  headers?: Readonly<Record<string, string | undefined>> | undefined;
+  headers?: Readonly<Record<string, string>> | undefined;
   /** Unique together with the source. Default: a new version 7 UUID. */
   id?: Identifier | undefined;
   /** Default: the configured source. */
@@ -87,7 +87,7 @@ function buildHeaders({ topic, headers, json, dueAt, delayMs }: Message): Record
   if (headers !== undefined && (typeof headers !== "object" || Symbol.iterator in Object(headers))) {
     throw invalid("the headers must be a plain object");
   }
-  const entries = Object.entries(headers ?? {}).filter((entry): entry is [string, string] => entry[1] !== undefined);
+  const entries = Object.entries(headers ?? {}).filter(([, value]) => value !== undefined);
   const has = (wanted: string): boolean => entries.some(([name]) => name.toLowerCase() === wanted);
   if (json !== undefined && !has("content-type")) entries.push(["content-type", "application/json"]);
   if (!has("traceparent")) entries.push(...traceHeaders(topic, Boolean(dueAt ?? delayMs)));

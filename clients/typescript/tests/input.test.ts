@@ -59,7 +59,7 @@ test("json sets the content type unless there is one", () => {
 });
 
 test("an undefined header is left out", () => {
-  const headers = { "request-id": undefined, "Content-Type": undefined, empty: "" };
+  const headers = { "request-id": undefined, "Content-Type": undefined, empty: "" } as never;
   assert.deepEqual(stored({ topic: "t", json: 1, headers }).headers, { empty: "", "content-type": "application/json" });
 });
 
