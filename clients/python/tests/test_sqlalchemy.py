@@ -241,6 +241,17 @@ def test_a_pool_of_one_allows_a_concurrency_of_one(new_store):
     engine.dispose()
 
 
+def test_the_workers_check_does_not_commit_a_begin_block(new_store):
+    engine = drivers.SqlAlchemy("postgresql+psycopg2", "postgres").engine(new_store("postgres").prepare().url)
+    sessions, commits = sessionmaker(engine), []
+    event.listen(sessions, "before_commit", commits.append)
+    worker = sendoff.Worker(sessions.begin)
+    worker.subscribe("s", "t", pytest.fail)
+    with worker:
+        assert (drivers.wait(worker._relay._pool._query("SELECT 1")), commits) == ("1", [])
+    engine.dispose()
+
+
 def test_an_engine_is_refused():
     with pytest.raises(sendoff.InvalidInput, match="not Engine"):
         sendoff.send(create_engine("sqlite://"), "t")

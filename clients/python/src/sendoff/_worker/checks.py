@@ -34,8 +34,10 @@ async def is_disconnected(db: Database) -> bool:
                 connection = await resolve(connection.engine.connect())
                 stack.push_async_callback(lambda: resolve(connection.close()))
 
+            # A session may be bound to a connection whose transaction is the application's.
+            is_borrowed = connection is not db.connection and connection.in_transaction()
             db = await database(connection)
-            async with checking(db):
+            async with nullcontext() if is_borrowed else checking(db):
                 await db.query("SELECT 1")
     except Exception:  # noqa: BLE001
         return True
