@@ -94,8 +94,9 @@ fn sql_uses_no_session_state_and_per_schema_locks_and_channels() {
                 violation("a pooler gives the session away: pg_advisory_xact_lock");
             }
             let channel_calls = ["\"LISTEN ", "\"NOTIFY ", "pg_notify("];
-            if channel_calls.iter().any(|word| line.contains(word)) && !line.contains(".channel()")
-            {
+            // SQL that is the same for every schema appends the suffix to the schema's name.
+            let is_per_schema = line.contains(".channel()") || line.contains("|| '_outbox'");
+            if channel_calls.iter().any(|word| line.contains(word)) && !is_per_schema {
                 violation("the channel is the schema's own: SchemaName::channel");
             }
             if line.contains("CREATE TEMP") || line.contains("WITH HOLD") {

@@ -147,6 +147,10 @@ async fn a_pooled_store_gets_wake_ups_at_a_direct_address() {
         tokio::time::timeout(Duration::from_millis(millis), store.news()).await.is_ok()
     };
 
+    // Without an outbox, the address may be that of another database.
+    assert!(!wakes_within(300).await);
+    store.migrate().await.unwrap();
+
     // The first wake-up says that it has begun to listen.
     assert!(wakes_within(30_000).await);
     assert!(!wakes_within(100).await);

@@ -20,7 +20,9 @@ impl Deliveries {
         // Outcomes outlast the last subscriber.
         sweep.record("outcomes", self.expire_outcomes(rows_max).await)?;
         sweep.record("fanned_out", self.forget_marks(rows_max).await)?;
-        sweep.record("floors", self.expire_floors(rows_max).await)?;
+        if self.dialect == Dialect::Postgres {
+            sweep.record("floors", self.expire_floors(rows_max).await)?;
+        }
         if !self.has_subscribers.load(SeqCst) {
             return Ok(());
         }
@@ -45,10 +47,6 @@ impl Deliveries {
     }
 
     async fn expire_floors(&self, rows_max: u32) -> Result<u64> {
-        if self.dialect != Dialect::Postgres {
-            return Ok(0);
-        }
-
         let mut deleted = 0;
         for _ in 0..rows_max.div_ceil(PAGE) {
             let expire = self.dialect.statement(|sql| floor::expire(sql, PAGE.min(rows_max)));
