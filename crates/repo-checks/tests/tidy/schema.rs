@@ -95,7 +95,9 @@ fn sql_uses_no_session_state_and_per_schema_locks_and_channels() {
             }
             let channel_calls = ["\"LISTEN ", "\"NOTIFY ", "pg_notify("];
             // SQL that is the same for every schema appends the suffix to the schema's name.
-            let is_per_schema = line.contains(".channel()") || line.contains("|| '_outbox'");
+            let channels =
+                [".channel()", "(TG_TABLE_SCHEMA || '_outbox'", "($1::text || '_outbox'"];
+            let is_per_schema = channels.iter().any(|channel| line.contains(channel));
             if channel_calls.iter().any(|word| line.contains(word)) && !is_per_schema {
                 violation("the channel is the schema's own: SchemaName::channel");
             }
