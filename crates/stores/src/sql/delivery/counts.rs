@@ -71,11 +71,13 @@ fn counts(sql: &Sql, count_max: u32, starts_from_waiting: bool) -> String {
              ) c GROUP BY {GROUP}"
         )
     };
+    // A holder's failures are left out, so its age counts even if its handler asked for the latest retry.
     let count_held = |holders: String| {
-        format!(
-            "SELECT {GROUP}, 'behind', count(*), 0, 0
-               FROM (SELECT h.state, h.queue, h.quarantine_reason FROM {holders} LIMIT {limit}) c GROUP BY {GROUP}"
-        )
+        let rows = format!(
+            "(SELECT h.state, h.queue, h.quarantine_reason, h.seq, h.sent_at, h.run_at, h.attempts,
+                     h.inherited_failures, h.inherited_since, '' AS failures FROM {holders} LIMIT {limit}) holders"
+        );
+        count("behind", &rows)
     };
 
     let ready = format!("{} WHERE ready_at IS NOT NULL", sql.deliveries("f", "ready"));
@@ -108,7 +110,7 @@ fn holders_of_waiting(sql: &Sql, limit: &str) -> String {
 /// The same for the holders in one state. A ready delivery is known to be first in its line.
 fn holders_in(sql: &Sql, state: DeliveryState, limit: &str) -> String {
     format!(
-        "(SELECT * FROM (SELECT {GROUP}, seq, line, ready_at FROM {} LIMIT {limit}) d
+        "(SELECT * FROM (SELECT {GROUP}, seq, line, ready_at, sent_at, run_at, attempts, inherited_failures, inherited_since FROM {} LIMIT {limit}) d
            WHERE d.ready_at IS NOT NULL OR d.seq = {} LIMIT {limit}) h {}",
         in_state(sql, state),
         first_in_line(sql, "seq"),
