@@ -133,6 +133,23 @@ impl<S> Connections<S> {
         Some((state.take(index, Priority::Urgent), Slot::new(self, Priority::Urgent)))
     }
 
+    /// Waits until an ordinary call would get an idle connection, or open the only one.
+    #[cfg(feature = "postgres")]
+    pub(crate) async fn not_busy(&self) {
+        let is_free = || {
+            let state = self.state();
+            state.admits(Priority::Work) || state.open() + state.opening == 0
+        };
+
+        loop {
+            let changed = self.changed.notified();
+            if is_free() {
+                return;
+            }
+            changed.await;
+        }
+    }
+
     /// Closes the idle connections.
     #[cfg(feature = "mysql")]
     pub(crate) fn clear(&self) {

@@ -2,12 +2,12 @@
 
 use std::io::IsTerminal;
 use std::os::unix::process::parent_id;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use sendoff::relay::{Hold, RelaySettings, Routes};
 use sendoff::server::Monitor;
-use sendoff::{Error, Wake, Worker};
+use sendoff::{Error, Worker};
 use tokio::time::sleep;
 
 use crate::admin;
@@ -50,15 +50,15 @@ pub(crate) async fn run(
     }
     let relay_settings = relay_settings(configuration)?;
     let start = tokio::task::block_in_place(worker::read_start)?;
-    let wake = Wake::new();
-    let application = Application::start(start, wake.clone());
+    let (hint_sender, hints) = mpsc::sync_channel(1);
+    let application = Application::start(start, hint_sender);
     tokio::spawn(supervise(Arc::clone(&application), Stop::listen()?, parent));
     // Whoever chose a format reads the log from standard error.
     if application.start.log == Some(true) && configuration.set(&settings::LOG_FORMAT).is_none() {
         application.forward_log();
     }
     log::stray_variables(configuration);
-    let result = Box::pin(serve(configuration, &application, relay_settings, wake)).await;
+    let result = Box::pin(serve(configuration, &application, relay_settings, hints)).await;
     application.flush().await;
     result
 }
@@ -67,9 +67,11 @@ async fn serve(
     configuration: &Configuration,
     application: &Arc<Application>,
     relay_settings: RelaySettings,
-    wake: Wake,
+    hints: mpsc::Receiver<()>,
 ) -> CommandResult {
     let (start, store) = (&application.start, open_store(configuration, Some(application))?);
+    let wake = worker::wake_on_hints(hints, &store.outbox());
+
     // The application decides how long a stop waits for its handlers.
     let mut builder =
         Worker::builder(&store)?.stop_timeout(Duration::MAX).concurrency(start.concurrency);

@@ -8,10 +8,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use sendoff::inbox::ConsumerName;
 use sendoff::worker::{Delivery, Handler, Outcome, Subscriber};
-use sendoff::{Error, PublishError, Result, Wake};
+use sendoff::{Error, PublishError, Result};
 use tokio::sync::{Semaphore, watch};
 
-use super::hints;
 use super::input::{self, Incoming};
 use super::output::Output;
 use super::protocol::{Delivered, Outgoing, Start, Subscription};
@@ -49,7 +48,7 @@ pub(crate) struct Application {
 
 impl Application {
     /// Takes over standard input and output. Both have threads, because their calls block.
-    pub(crate) fn start(start: Start, wake: Wake) -> Arc<Self> {
+    pub(crate) fn start(start: Start, hints: mpsc::SyncSender<()>) -> Arc<Self> {
         let phase = watch::Sender::new(Phase::Running);
         let application = Arc::new(Self {
             start,
@@ -64,7 +63,7 @@ impl Application {
             credentials: Question::default(),
         });
         let reader = Arc::clone(&application);
-        std::thread::spawn(move || reader.read(&hints::spawn(wake)));
+        std::thread::spawn(move || reader.read(&hints));
         application
     }
 

@@ -36,7 +36,7 @@ mod tail;
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 
@@ -299,6 +299,12 @@ pub trait OutboxStore: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// Database errors. The relay keeps polling.
     async fn news(&self) -> Result<()>;
+
+    /// When a sender's own commit last caused such a notification.
+    #[doc(hidden)]
+    fn last_notified_send(&self) -> Option<Instant> {
+        None
+    }
 
     /// Deletes up to `rows_max` expired deduplication entries, as many members of expired barriers,
     /// and expired retained messages, and compacts the published counter. Completes any open

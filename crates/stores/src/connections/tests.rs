@@ -131,3 +131,18 @@ async fn a_refused_first_connection_is_an_error() {
     let error = Server::new(0, 16).get(Priority::Work).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unreachable);
 }
+
+#[cfg(feature = "postgres")]
+#[tokio::test(start_paused = true)]
+async fn waiting_until_the_pool_is_not_busy_opens_nothing() {
+    let server = Server::new(10, 10);
+    timeout(LONG, server.connections.not_busy()).await.unwrap();
+
+    let (session, slot) = server.get(Priority::Work).await.unwrap();
+    let mut waiting = pin!(server.connections.not_busy());
+    assert!(timeout(LONG, &mut waiting).await.is_err());
+
+    slot.put(session);
+    timeout(LONG, waiting).await.unwrap();
+    assert_eq!(server.open(), 1);
+}

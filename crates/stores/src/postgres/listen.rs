@@ -41,15 +41,19 @@ impl Listener {
         self.separate.get_or_init(|| Arc::new(connector));
     }
 
+    pub(super) fn connector(&self) -> &Arc<Connector> {
+        self.separate.get().unwrap_or(&self.shared)
+    }
+
     /// Starts to listen, unless that is turned off. A new connection counts as a notification.
     pub(super) fn wake_ups(&self) -> &WakeUps {
-        let separate = self.separate.get();
-        let connector = separate.unwrap_or(&self.shared);
+        let connector = self.connector();
+        let is_separate = self.separate.get().is_some();
 
         let mut task = self.task.lock().unwrap_or_else(PoisonError::into_inner);
         // The task ends with the runtime that started it, and the caller may be on another.
         if connector.options().listen && task.as_ref().is_none_or(JoinHandle::is_finished) {
-            *task = Some(tokio::spawn(keep_listening(Arc::clone(connector), separate.is_some())));
+            *task = Some(tokio::spawn(keep_listening(Arc::clone(connector), is_separate)));
         }
         &connector.wake
     }
@@ -91,6 +95,9 @@ async fn listen_once(connector: &Connector, pool: &Pool, is_separate: bool) -> R
         let error = Error::invalid(OPERATION, "its database has no outbox");
         return Err(error.subject(connector.address()).advice("name the same database as `store`"));
     }
+
+    // A waiting call makes the pool grow. Beside a locked table, that would happen in every worker at once.
+    connector.connections.not_busy().await;
 
     let listen = async {
         let mut checkout = pool.checkout(OPERATION).await?;

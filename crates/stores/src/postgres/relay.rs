@@ -1,7 +1,7 @@
 //! What a lane relay calls: the `OutboxStore` implementation.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use sendoff_core::barrier::members::renew_for_task;
@@ -142,6 +142,10 @@ impl OutboxStore for PostgresStore {
     async fn news(&self) -> Result<()> {
         self.listener.wake_ups().for_relay().await;
         Ok(())
+    }
+
+    fn last_notified_send(&self) -> Option<Instant> {
+        self.listener.connector().wake.last_send().map(Into::into)
     }
 
     async fn sweep(&self, rows_max: u32) -> Result<u64> {

@@ -20,6 +20,7 @@ pub(super) struct WakeUps {
     relay: Notify,
     /// When to wake the relay again. The next time is last.
     repeats: Mutex<Vec<Instant>>,
+    last_send: Mutex<Option<Instant>>,
     workers: Notify,
 }
 
@@ -30,9 +31,15 @@ impl WakeUps {
         }
 
         if payload == SENT {
-            *self.repeats() = REPEAT_AFTER.map(|delay| Instant::now() + delay).into();
+            let now = Instant::now();
+            *self.repeats() = REPEAT_AFTER.map(|delay| now + delay).into();
+            *self.last_send.lock().unwrap_or_else(PoisonError::into_inner) = Some(now);
         }
         self.relay.notify_one();
+    }
+
+    pub(super) fn last_send(&self) -> Option<Instant> {
+        *self.last_send.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn wake_all(&self) {

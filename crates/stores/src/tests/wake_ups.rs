@@ -63,9 +63,12 @@ async fn a_commit_wakes_the_relay_only_while_that_is_on() {
     let mut slow_sender = database.session().await;
     slow_sender.run(&format!("BEGIN; {SEND}")).await;
 
+    assert_eq!(relay.last_notified_send(), None);
+
     // The two repeats are for commits that overlapped this one.
     sender.run(SEND).await;
     assert_woken(&relay, 3).await;
+    assert!(relay.last_notified_send().is_some());
 
     slow_sender.run("ROLLBACK").await;
     sender.run(TURN_OFF).await;
