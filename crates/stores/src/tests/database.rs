@@ -63,10 +63,7 @@ impl Database {
     pub(super) fn store(&self) -> Store {
         match self.kind {
             Kind::Postgres => self.postgres().into_store(),
-            Kind::MySql => {
-                let options = MySqlOptions { horizon: HORIZON, ..MySqlOptions::default() };
-                Arc::new(MySqlStore::open(&self.address, &options).unwrap()).into_store()
-            }
+            Kind::MySql => self.mysql().into_store(),
             Kind::Sqlite => self.sqlite().into_store(),
         }
     }
@@ -74,6 +71,11 @@ impl Database {
     pub(super) fn postgres(&self) -> Arc<PostgresStore> {
         let options = PostgresOptions { horizon: HORIZON, ..PostgresOptions::default() };
         Arc::new(PostgresStore::new(&self.address, options).unwrap())
+    }
+
+    pub(super) fn mysql(&self) -> Arc<MySqlStore> {
+        let options = MySqlOptions { horizon: HORIZON, ..MySqlOptions::default() };
+        Arc::new(MySqlStore::open(&self.address, &options).unwrap())
     }
 
     pub(super) fn sqlite(&self) -> Arc<SqliteStore> {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sendoff_core::backend::Store;
 use sendoff_core::barrier::{Barriers, Json, Outcome};
 use sendoff_core::consumer::{HandlerError, Step};
 use sendoff_core::time::Clock;
@@ -11,6 +10,7 @@ use sendoff_core::worker::Delivery;
 use sendoff_core::{Message, Outbox};
 
 use super::meter::watch_sqlite;
+use super::unswept::Stores;
 use crate::tests::database::{Database, Kind};
 use crate::{mysql, sqlite};
 
@@ -77,12 +77,22 @@ macro_rules! handle {
 }
 
 /// Opens a store and the application's handler, both with new connections.
-pub(super) async fn connect(database: &Database) -> (Store, Arc<dyn Step>) {
+pub(super) async fn connect(database: &Database) -> (Stores, Arc<dyn Step>) {
     match database.kind {
-        Kind::Postgres => (database.store(), database.postgres().steps(1, handle!())),
+        Kind::Postgres => {
+            let store = database.postgres();
+            (
+                Stores::new(store.clone(), store.into_store()),
+                database.postgres().steps(1, handle!()),
+            )
+        }
         Kind::MySql => {
             let pool = mysql_async::Pool::new(database.mysql_options());
-            (database.store(), mysql::steps_by_mysql_async(pool, handle!()))
+            let store = database.mysql();
+            (
+                Stores::new(store.clone(), store.into_store()),
+                mysql::steps_by_mysql_async(pool, handle!()),
+            )
         }
         Kind::Sqlite => {
             let store = database.sqlite();
@@ -91,7 +101,7 @@ pub(super) async fn connect(database: &Database) -> (Store, Arc<dyn Step>) {
                 watch_sqlite(tx);
                 handle!(tx, received, send_blocking cancel_blocking create_blocking ack_blocking fan_out_blocking)
             });
-            (store.into_store(), step)
+            (Stores::new(store.clone(), store.into_store()), step)
         }
     }
 }

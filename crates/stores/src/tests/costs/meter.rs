@@ -154,12 +154,6 @@ impl Costs {
         grown.collect()
     }
 
-    /// Takes the cost of each statement that `other` has.
-    pub(super) fn replace(mut self, other: Self) -> Self {
-        self.statements.extend(other.statements);
-        self
-    }
-
     /// Keeps the higher cost of each statement.
     pub(super) fn max(mut self, other: Self) -> Self {
         for (id, cost) in other.statements {

@@ -5,6 +5,7 @@
 
 mod application;
 mod meter;
+mod unswept;
 mod workload;
 
 use sendoff_conformance::cases::scaled;

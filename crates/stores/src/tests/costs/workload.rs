@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sendoff_core::backend::Store;
 use sendoff_core::consumer::Step;
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::memory::{Act, MemoryPublisher, On};
@@ -15,6 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::application::{HOUR, connect, delayed, member, message};
 use super::meter::{self, Costs};
+use super::unswept::Stores;
 use crate::tests::database::{Database, Kind, Session};
 use crate::tests::running::{Running, settings, within};
 
@@ -39,7 +39,7 @@ pub(super) struct Workload<'a> {
     database: &'a Database,
     role: Role,
     session: Session,
-    store: Store,
+    stores: Stores,
     step: Arc<dyn Step>,
     /// The members of the latest wide barrier that are still pending, as keys for `work.start`.
     pending: Vec<String>,
@@ -47,12 +47,19 @@ pub(super) struct Workload<'a> {
 
 impl<'a> Workload<'a> {
     pub(super) async fn new(database: &'a Database, role: Role) -> Self {
-        let (store, step) = connect(database).await;
-        Self { database, role, session: database.session().await, store, step, pending: Vec::new() }
+        let (stores, step) = connect(database).await;
+        Self {
+            database,
+            role,
+            session: database.session().await,
+            stores,
+            step,
+            pending: Vec::new(),
+        }
     }
 
     pub(super) async fn reconnect(&mut self) {
-        (self.store, self.step) = connect(self.database).await;
+        (self.stores, self.step) = connect(self.database).await;
     }
 
     /// Adds `size` ready messages, a third of them with one key, and as many delayed messages.
@@ -63,7 +70,7 @@ impl<'a> Workload<'a> {
             _ => message("backlog", &format!("key-{n}")),
         };
         for chunk in Vec::from_iter((0..size).flat_map(|n| [ready(n), delayed()])).chunks(1_000) {
-            self.store.admin().send_all(chunk).await.unwrap();
+            self.stores.whole.admin().send_all(chunk).await.unwrap();
         }
         if self.role == Role::Relay {
             return;
@@ -95,15 +102,12 @@ impl<'a> Workload<'a> {
             Role::Worker => timeout(LIMIT, Box::pin(self.run_worker())).await.unwrap(),
             Role::Relay => timeout(LIMIT, Box::pin(self.run_relay())).await.unwrap(),
         }
-        let traffic = meter::finish(&mut self.session).await;
 
-        // On a slow machine, the traffic includes the relay's own sweep, whose pages are larger.
-        meter::start(&mut self.session).await;
         for _ in 0..ROUNDS {
-            self.store.outbox().sweep(SWEEP_ROWS).await.unwrap();
-            self.store.inbox().unwrap().sweep_inbox(SWEEP_ROWS).await.unwrap();
+            self.stores.whole.outbox().sweep(SWEEP_ROWS).await.unwrap();
+            self.stores.whole.inbox().unwrap().sweep_inbox(SWEEP_ROWS).await.unwrap();
         }
-        traffic.replace(meter::finish(&mut self.session).await)
+        meter::finish(&mut self.session).await
     }
 
     /// Gives the sweeps rows to delete, and keeps the quarantine from growing with each measurement.
@@ -136,7 +140,7 @@ impl<'a> Workload<'a> {
             handler_finished.add_permits(1);
             async { Ok(()) }
         });
-        let builder = Worker::builder(&self.store)
+        let builder = Worker::builder(&self.stores.unswept)
             .unwrap()
             .settings(RelaySettings { poll: Duration::from_millis(25), ..RelaySettings::default() })
             .concurrency(1)
@@ -153,7 +157,7 @@ impl<'a> Workload<'a> {
         let (worker, gate, finished) = self.start_worker().await;
         for _ in 0..ROUNDS {
             let start = message("work.start", &self.pending.pop().unwrap());
-            self.store.admin().send_all(&[start]).await.unwrap();
+            self.stores.whole.admin().send_all(&[start]).await.unwrap();
             gate.wait().await;
             finished.acquire().await.unwrap().forget();
         }
@@ -163,14 +167,15 @@ impl<'a> Workload<'a> {
     /// The window is small, so that the small backlog fills it too.
     async fn run_relay(&mut self) {
         for _ in 0..4 * ROUNDS {
-            self.store.admin().send_all(&[message(NEVER_FAILS, "live")]).await.unwrap();
+            self.stores.whole.admin().send_all(&[message(NEVER_FAILS, "live")]).await.unwrap();
         }
         let publisher = Arc::new(MemoryPublisher::new());
         let refusal = Act::Refuse(PublishError::failed("the attempt fails"));
         publisher.next(2, On::Topic("backlog".to_owned()), refusal);
         let settings =
             RelaySettings { window_rows: 4, in_flight_max: 1, settle_rows_max: 1, ..settings() };
-        let relay = Relay::builder(self.store.outbox(), publisher.clone()).settings(settings);
+        let relay =
+            Relay::builder(self.stores.unswept.outbox(), publisher.clone()).settings(settings);
         Box::pin(relay.build().unwrap().run(publisher.delivered(4 * ROUNDS))).await;
     }
 }
