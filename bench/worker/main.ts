@@ -5,10 +5,10 @@ import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import pg from "pg";
 import { printFar } from "./far.ts";
+import { inDatabase } from "./fleet.ts";
 import { printIdle } from "./idle.ts";
 import { type Figures, meter } from "./meter.ts";
 import { printRuns, printTargets, printVerdicts, type Runs } from "./report.ts";
-import type { Plan } from "./round.ts";
 import { measureSchedules, printSchedules, scheduleVerdicts } from "./schedules.ts";
 import { GO_SIDES, SIDES } from "./sides.ts";
 import { printSnapshot } from "./snapshot.ts";
@@ -52,12 +52,12 @@ async function measure(traffic: Traffic, workload: string, name: string): Promis
   // Go's target is a p99, which needs more messages than a median.
   const [samples, rate] = isGo ? [2000, 100] : [values.quick ? 100 : 300, 20];
   const { backlog } = WORKLOADS[workload];
-  const server = name.endsWith("+pooled") ? String(process.env["POOLER_URL"]) : url;
-  const plan: Plan = { name, workload, traffic, url: new URL("round", server).href, backlog, samples, rate: Number(values.rate ?? rate) };
-  await admin.query("CREATE DATABASE round");
-  const figures = await meter(admin, isGo ? [beside("go-round")] : [process.execPath, beside("round.js")], plan);
-  await admin.query("DROP DATABASE round WITH (FORCE)");
-  return figures;
+  const server = name.endsWith("+pooled") ? new URL(String(process.env["POOLER_URL"])) : url;
+  const round = isGo ? [beside("go-round")] : [process.execPath, beside("round.js")];
+
+  return inDatabase(admin, server, [], (database) =>
+    meter(admin, round, { name, workload, traffic, url: database, backlog, samples, rate: Number(values.rate ?? rate) }),
+  );
 }
 
 const results = new Map<Series, Figures[]>();

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use super::results::BYTES_MAX;
 use super::setup::Setup;
 use crate::error::Result;
 use crate::message::Message;
@@ -15,8 +16,6 @@ use crate::store::delivery::{DeliveryRow, DeliveryStore, Exchange, Followers, Me
 /// The most lines and deliveries in one round. Other workers wait for its write.
 const LINES_MAX: usize = 16;
 const ROWS_MAX: usize = 1_000;
-/// An exchange claims no further line once it has claimed this much.
-const CLAIMED_BYTES_MAX: usize = 4 << 20;
 
 /// The claimed first delivery of a line.
 pub(super) struct Head {
@@ -123,7 +122,7 @@ impl Coalescer {
     pub(super) fn begin_exchange(&mut self) -> Option<(Vec<Outdated>, Exchange)> {
         let mut lines = Vec::new();
         let mut bytes = 0;
-        while bytes < CLAIMED_BYTES_MAX && !self.outdated.is_empty() {
+        while bytes < BYTES_MAX && !self.outdated.is_empty() {
             let line = self.outdated.remove(0);
             bytes += line.size;
             self.claiming.extend(line.head.row.line.zip(line.head.until));
@@ -220,9 +219,7 @@ mod tests {
 
     #[test]
     fn large_messages_are_claimed_in_several_exchanges() {
-        for (size, lines_per_exchange) in
-            [(CLAIMED_BYTES_MAX - 1, vec![2]), (CLAIMED_BYTES_MAX, vec![1, 1])]
-        {
+        for (size, lines_per_exchange) in [(BYTES_MAX - 1, vec![2]), (BYTES_MAX, vec![1, 1])] {
             let mut coalescer = Coalescer::default();
             let mut found = Vec::new();
             for line in [10, 20] {

@@ -18,7 +18,7 @@ use crate::store::delivery::{Change, Claims, DeliveryRow, Exchange, Subscribers,
 const LINGER: Duration = Duration::from_millis(50);
 
 /// Beyond this size of claimed messages, nothing is claimed ahead.
-const BYTES_MAX: usize = 4 << 20;
+pub(super) const BYTES_MAX: usize = 4 << 20;
 
 const STORE_BACKOFF: Backoff =
     Backoff { first: Duration::from_millis(50), max: Duration::from_secs(1) };
