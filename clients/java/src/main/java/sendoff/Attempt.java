@@ -7,10 +7,13 @@ import static java.util.concurrent.TimeUnit.SECONDS;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.util.ArrayDeque;
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Queue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Semaphore;
@@ -41,6 +44,9 @@ final class Attempt {
     private boolean isRefused;
     private boolean isInHandler;
     private boolean isAborted;
+    /** Whether the current transaction has reached the application's code. */
+    private boolean hasBegunWork;
+    private int discardedConnections;
     private Thread thread;
     private Connection connection;
     private Throwable completionError;
@@ -84,12 +90,12 @@ final class Attempt {
             hold(Thread.currentThread(), null);
             for (Delivery delivery : deliveries) worker.spans.start(delivery).ifPresent(span -> spans.put(delivery, span));
             Delivery first = deliveries.get(0);
-            if (!hasTransaction) {
-                inSpan(first, () -> callFirst(first));
-            } else if (deliveries.size() == 1) {
-                inSpan(first, () -> transact(this::call)); // Commit callbacks are in the span too.
+            if (deliveries.size() == 1) {
+                failure = "failed"; // A hook's error counts as the handler's.
+                // Commit callbacks are in the span too.
+                inSpan(first, () -> worker.callAroundTransaction(first, () -> handle(this::call)));
             } else {
-                transact(delivery -> inSpan(delivery, () -> call(delivery)));
+                handle(delivery -> inSpan(delivery, () -> call(delivery)));
             }
         } catch (Throwable thrown) {
             error = thrown;
@@ -174,6 +180,27 @@ final class Attempt {
         if (isAborted && !isInside && abandonment == null) Thread.interrupted();
     }
 
+    private void handle(Worker.Handler inTransaction) throws Exception {
+        failure = "unavailable";
+        try {
+            if (hasTransaction) transact(inTransaction);
+            else callFirst(deliveries.get(0));
+        } catch (Exception error) {
+            if (!isCommitted && failure.equals("failed") && Failure.isReadOnly(error)) testPool(error);
+            throw error;
+        }
+    }
+
+    /** The refusal may be the handler's own fault, as when it writes to a replica. A write to the inbox tells. */
+    private void testPool(Exception refusal) {
+        try {
+            transact(delivery -> Worker.rethrow(refusal));
+        } catch (Exception rolledBack) {
+            // Another attempt may have discarded the connection first. The relay excuses one lost connection.
+            failure = discardedConnections > 0 ? "unavailable" : "disconnected";
+        }
+    }
+
     private void callFirst(Delivery delivery) throws Exception {
         failure = "failed";
         call(delivery);
@@ -183,21 +210,46 @@ final class Attempt {
     }
 
     private void transact(Worker.Handler work) throws Exception {
+        var waiting = new ArrayDeque<>(deliveries);
+        while (!waiting.isEmpty()) {
+            try {
+                commitSome(waiting, work);
+            } catch (RuntimeException error) {
+                if (!isStale(error)) throw error;
+
+                // The whole pool may be stale. Going through it now spares a call its repetition.
+                failure = "unavailable";
+                if (++discardedConnections > worker.pool().connectionsToTry()) throw error;
+            }
+        }
+        isCommitted = true;
+    }
+
+    /** Whether the connection leads to a former primary. */
+    private boolean isStale(Throwable error) {
+        return !hasBegunWork && Failure.isReadOnly(error);
+    }
+
+    private void commitSome(Queue<Delivery> waiting, Worker.Handler work) throws Exception {
+        hasBegunWork = false;
         var isCommitting = new AtomicBoolean();
         try {
             worker.isolator.atomically(isolation, () -> {
                 Connection own = sendoff.read(Database::connection);
                 hold(Thread.currentThread(), own);
                 try {
-                    applyAll(work);
+                    applySome(waiting, work);
                 } catch (Throwable error) {
-                    if (abandonment == null && isLost(own)) noteLostConnection();
+                    if (isStale(error)) {
+                        Watchdog.disconnect(own);
+                    } else if (abandonment == null && isLost(own)) {
+                        noteLostConnection();
+                    }
                     throw error;
                 }
                 isCommitting.set(true);
                 return null;
             });
-            isCommitted = true;
         } catch (RuntimeException error) {
             if (abandonment == null && isCommitting.get() && Failure.isLostConnection(error)) noteLostConnection();
             throw error;
@@ -206,17 +258,24 @@ final class Attempt {
         }
     }
 
-    private void applyAll(Worker.Handler work) throws Exception {
+    /** Takes the messages that can share this transaction. If a later transaction fails, the inbox keeps these from running again. */
+    private void applySome(Queue<Delivery> waiting, Worker.Handler work) throws Exception {
         sendoff.read(db -> Watchdog.limitOnServer(db, Math.min(timeoutMs, TRANSACTION_MS_MAX) + GRACE_SECONDS * 1000));
-        for (Delivery delivery : deliveries) {
+
+        var applied = new ArrayList<Delivery>();
+        do {
+            Delivery delivery = waiting.element();
             sendoff.handle(Json.field(line, "consumer"), delivery.message(), message -> {
                 failure = "failed";
+                hasBegunWork = true;
                 work.apply(delivery);
                 if (delivery.hasResult()) sendoff.write(delivery::storeResult);
             });
-        }
+            applied.add(waiting.remove());
+        } while (!waiting.isEmpty() && sendoff.transactions.resetForNextMessage());
+
         sendoff.read(db -> {
-            for (Delivery delivery : deliveries) delivery.checkClaim(db);
+            for (Delivery delivery : applied) delivery.checkClaim(db);
             return null;
         });
     }

@@ -31,6 +31,12 @@ final class Failure {
         return chain(error).anyMatch(each -> each instanceof SQLException sql && String.valueOf(sql.getSQLState()).matches("08.*|57P0.*"));
     }
 
+    /** MySQL's code 1290 also stands for other options, so only its text tells. */
+    static boolean isReadOnly(Throwable error) {
+        return chain(error).anyMatch(each -> each instanceof SQLException sql
+            && ("25006".equals(sql.getSQLState()) || text(sql).matches(".*(--(super-)?read-only|read-only mode).*")));
+    }
+
     /** Not toString(), which may print fields. */
     private static String text(Throwable error) {
         return error.getClass().getName() + (error.getMessage() == null ? "" : ": " + error.getMessage());

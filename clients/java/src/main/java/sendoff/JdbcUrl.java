@@ -1,5 +1,6 @@
 package sendoff;
 
+import static java.lang.System.Logger.Level.WARNING;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.net.URLEncoder;
@@ -48,7 +49,25 @@ final class JdbcUrl {
             if (value != null && !value.equals("") && !isOverridden) append(url, name, value);
         });
         if (verifiesByDefault() && !url.toString().matches("(?is).*[?&](sslMode|useSsl)=.*")) append(url, "sslMode", "verify-full");
-        return url.toString();
+        return driver.equals("mariadb") ? withSslMode(url.toString()) : url.toString();
+    }
+
+    /** Spells out the older TLS options of MariaDB's driver. To the relay, as to MySQL's driver, useSsl checks no certificate. */
+    private static String withSslMode(String url) {
+        String rest = url.replaceAll("(?<=[?&])(trustServerCertificate|disableSslHostnameVerification)(=\\w*)?(&|$)", "");
+        if (!isOn(url, "useS(sl|SL)") || isOn(url, "trustServerCertificate")) return rest;
+
+        // Released versions accept this URL, and its authority may be only in the JVM's trust store.
+        if (rest.equals(url) && !url.matches("(?is).*[?&](serverSslCert=|sslMode=verify).*")) {
+            Sendoff.LOG.log(WARNING, "the pool's useSsl checks certificates with the JVM's trust store, which the relay cannot read;"
+                + " to have the relay check them too, add serverSslCert or sslMode=verify-full");
+            return url;
+        }
+        return rest + "&sslMode=" + (isOn(url, "disableSslHostnameVerification") ? "verify-ca" : "verify-full");
+    }
+
+    private static boolean isOn(String url, String option) {
+        return url.matches("(?s).*[?&]" + option + "(=(true|1)?)?(&.*)?");
     }
 
     /** The relay cannot tell the driver's version from the URL. */

@@ -5,6 +5,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.TimeUnit.MINUTES;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
+import java.io.File;
 import java.io.IOException;
 import java.io.OutputStream;
 
@@ -14,6 +15,11 @@ final class Migration {
     private static final int OUTPUT_BYTES_MAX = 16 << 10;
 
     private Migration() {}
+
+    static boolean mayHaveStore(ProcessBuilder command) {
+        return new File("sendoff.toml").exists() || command.environment().entrySet().stream()
+            .anyMatch(variable -> variable.getKey().matches("SENDOFF_(STORE|CONFIG)") && !variable.getValue().isEmpty());
+    }
 
     static void run(ProcessBuilder command) {
         Process process = Binary.start(command.redirectErrorStream(true));

@@ -1,5 +1,6 @@
 package sendoff;
 
+import java.sql.SQLException;
 import java.util.LinkedHashMap;
 import java.util.Optional;
 import java.util.Properties;
@@ -9,6 +10,8 @@ import javax.sql.DataSource;
 /** Reads a data source's settings. It uses reflection, because no pool is a dependency. */
 record Pool(Object source) {
     private static final int WRAPPERS_MAX = 8;
+    private static final int TRIES_MIN = 10;
+    private static final int TRIES_MAX = 100;
 
     /** Looks behind Spring's wrappers and proxies, but not one that logs in as someone else. */
     static Pool of(DataSource dataSource) {
@@ -27,9 +30,19 @@ record Pool(Object source) {
         return pool.is("TransactionAwareDataSourceProxy") ? (DataSource) pool.get("getTargetDataSource") : dataSource;
     }
 
-    int concurrency(Integer given) {
-        int size = Stream.of("getMaximumPoolSize", "getMaxPoolSize", "getMaxTotal", "getMaxActive").map(this::get)
+    /** Returns 0 if it is unknown. */
+    private int size() {
+        return Stream.of("getMaximumPoolSize", "getMaxPoolSize", "getMaxTotal", "getMaxActive").map(this::get)
             .mapToInt(value -> value instanceof Integer number ? number : 0).max().orElse(0);
+    }
+
+    /** Enough to get past every stale connection. */
+    int connectionsToTry() {
+        return Math.max(TRIES_MIN, Math.min(TRIES_MAX, size()));
+    }
+
+    int concurrency(Integer given) {
+        int size = size();
         if (given == null) return size <= 0 ? 4 : Math.max(1, Math.min(8, size / 2));
         Check.that(given <= 1 || size <= 0 || given < size, "the worker's concurrency must be below the pool's size, " + size);
         return given;
@@ -40,8 +53,34 @@ record Pool(Object source) {
             .map(text -> new JdbcUrl((String) text));
     }
 
-    /** Only for the classes that show all of the driver's properties. With any other, the relay's TLS could be weaker. */
     Optional<String> url() {
+        return ownUrl().or(this::wrappedUrl);
+    }
+
+    /** Looks behind any wrapper, except those that choose the login or the database for each connection. */
+    private Optional<String> wrappedUrl() {
+        String spring = "org.springframework.jdbc.datasource.";
+        if (unwrap(spring + "UserCredentialsDataSourceAdapter", spring + "lookup.AbstractRoutingDataSource").isPresent()) {
+            return Optional.empty();
+        }
+        return unwrap("com.zaxxer.hikari.HikariDataSource", spring + "AbstractDriverBasedDataSource").flatMap(Pool::ownUrl);
+    }
+
+    private Optional<Pool> unwrap(String... classNames) {
+        for (String name : classNames) {
+            try {
+                Class<?> type = Class.forName(name);
+                Object inner = ((DataSource) source).unwrap(type);
+                if (type.isInstance(inner)) return Optional.of(new Pool(inner));
+            } catch (ClassNotFoundException | SQLException | RuntimeException notWrapped) {
+                continue;
+            }
+        }
+        return Optional.empty();
+    }
+
+    /** Only for the classes that show all of the driver's properties. With any other, the relay's TLS could be weaker. */
+    Optional<String> ownUrl() {
         if (is("HikariConfig") && get("getDataSource") == null) return url(hikariLogin(), "getUsername", get("getDataSourceProperties"));
         if (is("AbstractDriverBasedDataSource")) return url(this, "getUsername", get("getConnectionProperties"));
         return is("PGSimpleDataSource") ? url(this, "getUser", null) : Optional.empty();

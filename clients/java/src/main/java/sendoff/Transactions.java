@@ -39,6 +39,11 @@ public interface Transactions {
         return false;
     }
 
+    /** Forgets what the last message has cached, so that another can share its transaction. Returns false if it must commit first. */
+    default boolean resetForNextMessage() {
+        return true;
+    }
+
     /** Throws if the current transaction is known to commit after an exception. */
     default void requireRollbackOnException() {}
 

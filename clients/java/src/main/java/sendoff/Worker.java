@@ -1,5 +1,6 @@
 package sendoff;
 
+import static java.lang.System.Logger.Level.WARNING;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import java.time.Duration;
@@ -29,6 +30,7 @@ public final class Worker implements AutoCloseable {
     private final Set<Long> undecodable = ConcurrentHashMap.newKeySet();
     private final Map<String, String> variables = new HashMap<>();
     private final List<Around> wrappers = new ArrayList<>();
+    private final List<Around> transactionWrappers = new ArrayList<>();
     private Integer concurrency;
     private String binary;
     private volatile Supervisor supervisor;
@@ -54,6 +56,12 @@ public final class Worker implements AutoCloseable {
     @FunctionalInterface
     public interface Around {
         void wrap(Delivery delivery, Step handler) throws Exception;
+    }
+
+    /** Like {@link Around}, but it starts before the handler has a connection, and ends after the commit or rollback. */
+    @FunctionalInterface
+    public interface AroundTransaction {
+        void wrap(Delivery delivery, Step transaction) throws Exception;
     }
 
     /** For plain JDBC. The source is the default for the messages that handlers send. */
@@ -127,6 +135,13 @@ public final class Worker implements AutoCloseable {
         return this;
     }
 
+    /** Wraps every handler with its transaction, so it can choose a tenant. Messages then never share a transaction. */
+    public Worker aroundTransaction(AroundTransaction wrapper) {
+        Check.that(supervisor == null, "add aroundTransaction before starting the worker");
+        transactionWrappers.add(wrapper::wrap);
+        return this;
+    }
+
     /** Gives each attempt a span. The default is the tracer of the worker's {@link Sendoff}. */
     public Worker tracer(SendoffTracer tracer) {
         spans = Spans.of(tracer, sendoff.transactions.dataSource());
@@ -137,7 +152,10 @@ public final class Worker implements AutoCloseable {
     public void migrate() {
         var command = command("migrate");
         String poolUrl = command.environment().get("SENDOFF_POOL_URL");
-        if (poolUrl != null && variables.getOrDefault("SENDOFF_STORE", "").isEmpty()) command.environment().put("SENDOFF_STORE", poolUrl);
+        // A wrapper may connect otherwise than the pool behind it, so any configured store comes before that pool.
+        boolean hasStore = pool().ownUrl().isPresent() ? !variables.getOrDefault("SENDOFF_STORE", "").isEmpty()
+            : Migration.mayHaveStore(command);
+        if (poolUrl != null && !hasStore) command.environment().put("SENDOFF_STORE", poolUrl);
         Migration.run(command);
     }
 
@@ -152,10 +170,18 @@ public final class Worker implements AutoCloseable {
     private synchronized void start(boolean isForDrain) {
         Check.that(supervisor == null, "the worker has already been started");
         Check.that(!subscribers.isEmpty(), "the worker has no subscriber");
+        if (!transactionWrappers.isEmpty()) subscribers.forEach(Worker::ignoreBatchMax);
         firstError.set(new CompletableFuture<>());
         var starting = new Supervisor(this, pool().concurrency(concurrency), isForDrain);
         starting.start();
         supervisor = starting;
+    }
+
+    private static void ignoreBatchMax(String name, Subscriber subscriber) {
+        if ((int) subscriber.options.getOrDefault("batch_max", 1) <= 1) return;
+
+        subscriber.batchMax(1);
+        Sendoff.LOG.log(WARNING, "the batchMax of " + name + " is ignored, because aroundTransaction needs a transaction for each message");
     }
 
     /** Whether the relay is running, has registered the subscribers, and can use the database. */
@@ -240,22 +266,31 @@ public final class Worker implements AutoCloseable {
     }
 
     void call(Handler handler, Delivery delivery) throws Exception {
-        wrapped(0, delivery, () -> {
+        wrapped(wrappers, delivery, () -> {
             handler.apply(delivery);
             // An empty write flushes JPA, so that the wrappers cover its callbacks and see its errors.
             if (!wrappers.isEmpty() && sendoff.transactions.isOpen()) sendoff.write(db -> null);
         });
     }
 
-    private void wrapped(int depth, Delivery delivery, Step handler) throws Exception {
-        if (depth == wrappers.size()) {
+    void callAroundTransaction(Delivery delivery, Step transaction) throws Exception {
+        wrapped(transactionWrappers, delivery, () -> {
+            // Otherwise the delivery would count as done before anything had committed.
+            Check.that(transactionWrappers.isEmpty() || Attempt.isOnThisThread() && !sendoff.transactions.isOpen(),
+                "aroundTransaction must run the handler on its own thread, and outside any transaction");
+            transaction.run();
+        });
+    }
+
+    private static void wrapped(List<Around> hooks, Delivery delivery, Step handler) throws Exception {
+        if (hooks.isEmpty()) {
             handler.run();
             return;
         }
         var outcome = new CompletableFuture<Throwable>();
-        wrappers.get(depth).wrap(delivery, () -> {
+        hooks.get(0).wrap(delivery, () -> {
             try {
-                if (!outcome.isDone()) wrapped(depth + 1, delivery, handler);
+                if (!outcome.isDone()) wrapped(hooks.subList(1, hooks.size()), delivery, handler);
                 outcome.complete(null);
             } catch (Throwable error) {
                 outcome.complete(error);

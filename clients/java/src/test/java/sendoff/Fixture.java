@@ -17,6 +17,8 @@ import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.function.BooleanSupplier;
+import java.util.logging.Level;
+import java.util.logging.Logger;
 import javax.crypto.Mac;
 import javax.crypto.spec.SecretKeySpec;
 import org.junit.jupiter.api.AfterAll;
@@ -153,6 +155,24 @@ abstract class Fixture {
                 callback.run();
             }
         });
+    }
+
+    static String warnings(Worker.Step work) throws Exception {
+        var text = new StringBuffer();
+        var logger = Logger.getLogger("sendoff");
+        logger.setLevel(Level.WARNING);
+        logger.setFilter(line -> {
+            text.append(line.getMessage());
+            return false;
+        });
+
+        try {
+            work.run();
+            return text.toString();
+        } finally {
+            logger.setLevel(Level.OFF);
+            logger.setFilter(null);
+        }
     }
 
     static int freePort() throws IOException {

@@ -5,6 +5,7 @@ import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assumptions.assumeTrue;
@@ -45,6 +46,8 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.springframework.aop.framework.ProxyFactory;
+import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.AutoConfigurationPackage;
 import org.springframework.boot.builder.SpringApplicationBuilder;
@@ -67,6 +70,7 @@ import org.springframework.transaction.support.TransactionTemplate;
 import org.springframework.util.ClassUtils;
 import sendoff.Shop.OrderPlaced;
 import sendoff.spring.SendoffListener;
+import sendoff.spring.SendoffSchedule;
 import sendoff.spring.SendoffWorkerAutoConfiguration;
 
 /** Listeners in a whole Spring Boot application, whose beans are lazy and whose schema does not exist before it starts. */
@@ -115,6 +119,26 @@ abstract class ListenerSuite extends Fixture {
         public void gaveUp(String body, Delivery delivery) {
             SEEN.add(body + " " + delivery.giveUp().reason());
             SEEN.add(delivery.giveUp().error());
+        }
+
+        /** Asks for each bean's type, as Spring Modulith does. */
+        @Bean
+        static BeanPostProcessor typeReader(BeanFactory beans) {
+            return new BeanPostProcessor() {
+                @Override
+                public Object postProcessAfterInitialization(Object bean, String name) {
+                    if (name.startsWith("sendoff")) assertNotNull(beans.getType(name), name);
+                    return bean;
+                }
+            };
+        }
+
+        @Bean
+        static Worker.AroundTransaction transactionWrapper() {
+            return (delivery, transaction) -> {
+                if (delivery.message().topic().equals("more.wrapped")) SEEN.add("outside");
+                transaction.run();
+            };
         }
 
         @Bean
@@ -276,7 +300,7 @@ abstract class ListenerSuite extends Fixture {
         worker.drain();
         assertEquals(List.of(-2L, 2L), jdbc.queryForList("SELECT id FROM orders ORDER BY id", Long.class));
         assertRows(1, "invoices");
-        assertEquals(List.of("wrapped"), List.copyOf(SEEN));
+        assertEquals(List.of("outside", "wrapped"), List.copyOf(SEEN));
     }
 
     @Test
@@ -372,6 +396,17 @@ abstract class ListenerSuite extends Fixture {
         }
         assertStartFails("cannot run /missing", listener, Map.of("sendoff.worker.binary", "/missing"));
         assertStartFails("pool's size", listener, Map.of("sendoff.worker.concurrency", 9));
+    }
+
+    @ParameterizedTest
+    @CsvSource({"0 9 1-7 * MON, true", "0 9 * * MON, false", "0 9 1-7 * *, false", "@daily, false"})
+    void aScheduleWithBothDayFieldsGetsAWarning(String cron, boolean warns) throws Exception {
+        var monthly = new Object() {
+            @SendoffSchedule(name = "monthly", cron = "${cron}")
+            void run() {}
+        };
+        String log = warnings(() -> other(monthly, Map.of("cron", cron, "sendoff.worker.enabled", false)).close());
+        assertEquals(warns, log.contains("monthly runs when either day field"));
     }
 
     @Test

@@ -38,9 +38,22 @@ final class OwnServer implements AutoCloseable {
         else Files.createDirectory(folder.resolve("data/shop"));
     }
 
+    /** Writes a self-signed certificate for 127.0.0.1, and its key. */
+    Path certificate(String name) throws Exception {
+        assertEquals(0, run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=127.0.0.1",
+            "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", name + ".key", "-out", name + ".crt").waitFor());
+        Files.setOwner(folder.resolve(name + ".key"), Files.getOwner(folder));
+        return folder.resolve(name + ".crt");
+    }
+
+    /** It offers TLS if it has a certificate called server. */
     void start() throws Exception {
-        process = isPostgres ? postgres("postgres", "-h127.0.0.1", "-p" + port, "--unix_socket_directories=", "--fsync=off")
-            : mariadb("mariadbd", "--bind-address=127.0.0.1", "--port=" + port, "--socket=" + folder.resolve("socket"));
+        String tls = folder + "/server";
+        boolean hasTls = Files.exists(Path.of(tls + ".crt"));
+        process = isPostgres ? postgres("postgres", "-h127.0.0.1", "-p" + port, "--unix_socket_directories=", "--fsync=off",
+                "--ssl_cert_file=" + tls + ".crt", "--ssl_key_file=" + tls + ".key", "--ssl=" + hasTls)
+            : mariadb("mariadbd", "--bind-address=127.0.0.1", "--port=" + port, "--socket=" + folder.resolve("socket"),
+                "--ssl-cert=" + tls + ".crt", "--ssl-key=" + tls + ".key", hasTls ? "--ssl" : "--skip-ssl");
         Fixture.await(() -> {
             try {
                 return admin.queryForObject("SELECT 1", int.class) == 1;

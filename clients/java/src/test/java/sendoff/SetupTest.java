@@ -19,10 +19,13 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Properties;
 import java.util.Set;
+import javax.sql.DataSource;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
+import org.springframework.jdbc.datasource.UserCredentialsDataSourceAdapter;
 
 /** What a worker works out before it starts its relay. */
 class SetupTest {
@@ -41,6 +44,18 @@ class SetupTest {
             assertEquals(5, Pool.of(wrapper).concurrency(null));
             pool.setDataSource(new DriverManagerDataSource());
             assertEquals(Optional.empty(), Pool.of(pool).url());
+        }
+    }
+
+    @Test
+    void aWrapperShowsItsPoolUnlessItChangesTheLogin() {
+        try (var pool = new HikariDataSource()) {
+            pool.setJdbcUrl("jdbc:postgresql://127.0.0.1/shop");
+            assertEquals(Optional.of(pool.getJdbcUrl()), Pool.of((DataSource) new ProxyFactory(pool).getProxy()).url());
+
+            var otherLogin = new UserCredentialsDataSourceAdapter();
+            otherLogin.setTargetDataSource(pool);
+            assertEquals(Optional.empty(), Pool.of((DataSource) new ProxyFactory(otherLogin).getProxy()).url());
         }
     }
 

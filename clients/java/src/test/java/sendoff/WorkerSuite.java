@@ -636,6 +636,70 @@ abstract class WorkerSuite extends Fixture {
     }
 
     @Test
+    void aroundTransactionSurroundsEachMessagesOwnTransaction() throws Exception {
+        worker = new Worker(sendoff).binary(BINARY).aroundTransaction((delivery, transaction) -> {
+            if (delivery.message().id().equals("unknown")) throw new IOException();
+            seen.add(sendoff.transactions.isOpen());
+            transaction.run();
+            seen.add(jdbc.queryForObject("SELECT count(*) FROM invoices", int.class));
+        });
+        subscribe(WorkerSuite::bill).batchMax(10).concurrency(1).attemptsMax(1);
+        commitAll(message(1), message(2), message(3));
+        assertTrue(warnings(worker::start).contains("batchMax"));
+        worker.drain();
+        assertEquals(List.of(false, 1, false, 2, false, 3), List.copyOf(seen));
+
+        commitAll(message("unknown"));
+        await(() -> !jdbc.queryForList("SELECT 1 FROM " + outbox + "_delivery WHERE quarantined_at IS NOT NULL").isEmpty());
+    }
+
+    @Tag("full")
+    @ParameterizedTest
+    @CsvSource({"handler", "completion", "pool"})
+    void readOnlyConnectionsAreDiscardedWithoutUsingAttempts(String writer) throws Exception {
+        if (writer.equals("completion")) worker = new Worker(sendoff).binary(BINARY);
+        Subscriber subscriber = subscribe(delivery -> {
+            seen.add(delivery.attempt());
+            switch (writer) {
+                case "handler" -> bill(delivery);
+                case "completion" -> delivery.transaction(() -> bill(delivery));
+                default -> shop.bill(delivery.message());
+            }
+        }).attemptsMax(1);
+        if (!writer.equals("handler")) subscriber.withoutTransaction();
+        commitAll(message(1));
+
+        var stale = new ArrayList<Connection>();
+        while (stale.size() < pool.getMaximumPoolSize()) stale.add(pool.getConnection());
+        for (Connection connection : stale) {
+            try (connection; var statement = connection.createStatement()) {
+                statement.execute("SET SESSION " + (isPostgres ? "CHARACTERISTICS AS " : "") + "TRANSACTION READ ONLY");
+            }
+        }
+
+        try {
+            worker.start();
+            var observer = new JdbcTemplate(new DriverManagerDataSource(url));
+            await(() -> observer.queryForList("SELECT 1 FROM invoices").size() == 1);
+            assertEquals(writer.equals("pool"), seen.size() > 1, "whether the handler ran again");
+            assertEquals(Set.of(1), Set.copyOf(seen));
+        } finally {
+            pool.getHikariPoolMXBean().softEvictConnections();
+        }
+    }
+
+    @Test
+    @Tag("full")
+    void aWriteToAReplicaUsesAttempts() throws Exception {
+        subscribe(delivery -> {
+            throw new SQLException("refused", "25006");
+        }).attemptsMax(1).onGiveUp(delivery -> seen.add(delivery.giveUp().reason()));
+        worker.start();
+        commitAll(message(1));
+        assertEquals("attempts", next());
+    }
+
+    @Test
     void aHandlerWithoutAConnectionUsesNoAttempt() throws Exception {
         var refusals = new AtomicInteger(2);
         worker = new Worker(new DelegatingDataSource(pool) {

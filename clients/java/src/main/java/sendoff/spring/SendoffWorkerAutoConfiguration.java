@@ -1,7 +1,9 @@
 package sendoff.spring;
 
 import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.FactoryBean;
 import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.beans.factory.config.BeanFactoryPostProcessor;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.boot.sql.init.dependency.DependsOnDatabaseInitialization;
@@ -23,6 +25,7 @@ public class SendoffWorkerAutoConfiguration {
         var worker = configuredWorker(sendoff, settings);
         if (SendoffAutoConfiguration.hasTracing()) worker.tracer(new Tracing(beans));
         wrappers.orderedStream().forEach(worker::around);
+        beans.getBeanProvider(Worker.AroundTransaction.class).orderedStream().forEach(worker::aroundTransaction);
         return worker;
     }
 
@@ -44,5 +47,13 @@ public class SendoffWorkerAutoConfiguration {
     @ConditionalOnProperty(name = "management.health.sendoff.enabled", matchIfMissing = true)
     static WorkerHealth sendoffWorkerHealthIndicator(BeanFactory beans) {
         return new WorkerHealth(beans);
+    }
+
+    /** Spring Modulith needs each bean's type while that bean is being made, when Spring cannot ask its factory. */
+    @Bean
+    @ConditionalOnProperty(name = "management.health.sendoff.enabled", matchIfMissing = true)
+    static BeanFactoryPostProcessor sendoffWorkerHealthType() {
+        return beans -> beans.getBeanDefinition("sendoffWorkerHealthIndicator")
+            .setAttribute(FactoryBean.OBJECT_TYPE_ATTRIBUTE, WorkerHealth.TYPE);
     }
 }

@@ -141,7 +141,7 @@ public final class SpringTransactions implements Transactions {
             if (!wasRollbackOnly && mark.outermost.isRollbackOnly()) {
                 throw new UnexpectedRollbackException("the handler marked its transaction as rollback-only");
             }
-            if (TransactionSynchronizationManager.getSynchronizations().size() > 1) {
+            if (hasCallbacks()) {
                 TransactionSynchronizationManager.registerSynchronization(new AbortCheck(dataSource));
             }
         } catch (Throwable error) {
@@ -159,6 +159,18 @@ public final class SpringTransactions implements Transactions {
             LOG.log(ERROR, "the message was applied, but a callback failed after the commit and will not be retried", error);
         }
         return result;
+    }
+
+    @Override
+    public boolean resetForNextMessage() {
+        // A commit callback needs its message's entities, and the next message must see its writes.
+        if (hasCallbacks()) return false;
+        return manager instanceof DataSourceTransactionManager || JpaCache.clear(manager);
+    }
+
+    /** Does not count {@link Writable}. */
+    private static boolean hasCallbacks() {
+        return TransactionSynchronizationManager.getSynchronizations().size() > 1;
     }
 
     @Override

@@ -9,9 +9,10 @@ import org.springframework.util.ClassUtils;
 
 /** Makes the worker's health indicator, if the application runs one. It is a proxy, because Boot 4 moved the interface. */
 final class WorkerHealth implements FactoryBean<Object> {
-    private final Class<?> indicator = Stream.of("health.contributor", "actuate.health")
+    /** Void without Actuator. */
+    static final Class<?> TYPE = Stream.of("health.contributor", "actuate.health")
         .map(place -> "org.springframework.boot." + place + ".HealthIndicator").filter(name -> ClassUtils.isPresent(name, null))
-        .findFirst().<Class<?>>map(name -> ClassUtils.resolveClassName(name, null)).orElse(null);
+        .findFirst().<Class<?>>map(name -> ClassUtils.resolveClassName(name, null)).orElse(Void.class);
     private final BeanFactory beans;
 
     WorkerHealth(BeanFactory beans) {
@@ -20,14 +21,14 @@ final class WorkerHealth implements FactoryBean<Object> {
 
     @Override
     public Class<?> getObjectType() {
-        return indicator == null ? Void.class : indicator;
+        return TYPE;
     }
 
     @Override
     public Object getObject() {
         var listeners = beans.getBean(Listeners.class);
-        if (indicator == null || !listeners.willRun()) return null;
-        return Proxy.newProxyInstance(indicator.getClassLoader(), new Class<?>[] {indicator}, (proxy, method, arguments) -> {
+        if (TYPE == Void.class || !listeners.willRun()) return null;
+        return Proxy.newProxyInstance(TYPE.getClassLoader(), new Class<?>[] {TYPE}, (proxy, method, arguments) -> {
             if (method.isDefault()) return InvocationHandler.invokeDefault(proxy, method, arguments);
             if (method.getName().equals("equals")) return proxy == arguments[0];
             if (method.getDeclaringClass() == Object.class) return method.invoke(this);
