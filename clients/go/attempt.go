@@ -24,6 +24,7 @@ type attempt[Tx any] struct {
 	isExclusive   bool            // Its successor must not start while its handler runs.
 	aborted       context.Context // Ends if a message's batch is aborted.
 	calledSeq     atomic.Int64    // The message of the latest call, which is the one that failed a batch.
+	isInHook      atomic.Bool     // AroundTx has not called next, so an error is its own.
 
 	// For Complete.
 	mutex       sync.Mutex
@@ -36,7 +37,7 @@ type attempt[Tx any] struct {
 func (r *run[Tx]) deliver(aborted context.Context, from *relay, line incoming) {
 	s, first := r.subscriptions[line.Subscriber], line.Messages[0]
 	a := &attempt[Tx]{run: r, aborted: aborted, subscription: s, inTransaction: s.inTransaction || first.GiveUp != nil, isExclusive: line.Exclusive,
-		transaction: transaction[Tx]{Client: r.worker.client, consumer: line.Consumer, messages: line.Messages, hasClaims: true}}
+		transaction: transaction[Tx]{Client: r.worker.client, consumer: line.Consumer, messages: line.Messages, hasClaims: true, poolSize: r.poolSize}}
 	if a.dialect != driver.SQLite { // SQLite is always serializable.
 		a.isolation = s.options.Isolation
 	}
@@ -54,7 +55,7 @@ func (r *run[Tx]) deliver(aborted context.Context, from *relay, line incoming) {
 
 	// These are copied before the handler can change them.
 	logger, about := a.logger, []any{"subscriber", line.Subscriber, "topic", first.Topic, "id", first.ID, "attempt", first.Attempt}
-	err := a.await(spawn(a.handle), from, func() {
+	err := a.await(spawn(a.handleInHook), from, func() {
 		logger.WarnContext(first.ctx, "sendoff: a handler has timed out and is still running, so its key waits; pass on its context", about...)
 		from.send(outgoing{Type: "overdue", ID: &line.ID})
 	})
@@ -130,7 +131,8 @@ func (a *attempt[Tx]) result(err error) outgoing {
 			result.Outcome = "throttled"
 		}
 	case panicked != nil: // A panic counts as a failure, whatever became of the connection.
-	case a.inTransaction && !a.called.Load():
+	case a.isInHook.Load():
+	case a.inTransaction && !a.called.Load(), a.stale.Load():
 		result.Outcome = "unavailable"
 	case a.lost.Load() && a.ctx.Err() == nil:
 		result.Outcome = "disconnected"
@@ -138,16 +140,53 @@ func (a *attempt[Tx]) result(err error) outgoing {
 	return result
 }
 
-func (a *attempt[Tx]) handle() error {
-	message := a.messages[0]
-	if a.inTransaction {
-		// Each message of a batch has its own span.
-		return a.transact(message.ctx, func(_ context.Context, tx Tx, m *claimed) error { return a.call(m.ctx, tx, m) })
+// withValues takes only the values of a hook's context, so that the hook cannot lift the timeout.
+type withValues struct {
+	context.Context
+	values context.Context
+}
+
+func (c withValues) Value(key any) any {
+	if value := c.values.Value(key); value != nil {
+		return value
 	}
+	return c.Context.Value(key)
+}
+
+func (a *attempt[Tx]) handleInHook() error {
+	message := a.messages[0]
+	hook := a.run.worker.config.AroundTx
+	a.calledSeq.Store(message.Seq)
+	a.isInHook.Store(hook != nil)
+
+	return wrap(message.ctx, "AroundTx", hook, &message.Delivery, func(ctx context.Context) error {
+		if a.isInHook.Swap(false) {
+			ctx = withValues{a.ctx, context.WithoutCancel(ctx)}
+		}
+
+		err := searchable(a.handle(ctx))
+		if isReadOnly(err) && !a.committed.Load() && !a.stale.Load() {
+			a.testPool(ctx, err)
+		}
+		return err
+	})
+}
+
+func (a *attempt[Tx]) handle(ctx context.Context) error {
+	if a.inTransaction {
+		return a.transact(ctx, func(ctx context.Context, tx Tx, m *claimed) error {
+			if len(a.messages) > 1 {
+				ctx = m.ctx // Each message of a batch has its own span.
+			}
+			return a.call(ctx, tx, m)
+		})
+	}
+
+	message := a.messages[0]
 	var none Tx
-	err := a.call(context.WithValue(message.ctx, attemptKey{}, a), none, message)
+	err := a.call(context.WithValue(ctx, attemptKey{}, a), none, message)
 	if err == nil && message.result != nil && !a.committed.Load() {
-		_ = a.complete(message.ctx, func(context.Context, Tx) error { return nil })
+		_ = a.complete(ctx, func(context.Context, Tx) error { return nil })
 	}
 	a.mutex.Lock()
 	defer a.mutex.Unlock()
@@ -171,11 +210,17 @@ func (a *attempt[Tx]) call(ctx context.Context, tx Tx, message *claimed) error {
 		defer func() { d.result = nil }() // The member has already failed.
 		return a.subscription.giveUp(ctx, tx, d, *message.GiveUp)
 	}
-	around := a.run.worker.config.Around
+	return wrap(ctx, "Around", a.run.worker.config.Around, d, handler)
+}
+
+type step = func(context.Context) error
+
+// wrap runs the handler once inside a hook, which cannot hide its error.
+func wrap(ctx context.Context, option string, around func(context.Context, *Delivery, step) error, d *Delivery, handler step) error {
 	if around == nil {
 		return handler(ctx)
 	}
-	inner := errors.New("the option Around must call next, and let it finish")
+	inner := fmt.Errorf("the option %s must call next, and let it finish", option)
 	var once sync.Once
 	outer := around(ctx, d, func(ctx context.Context) error {
 		once.Do(func() { inner = handler(ctx) })

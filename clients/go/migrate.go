@@ -7,6 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"strings"
+
+	"sendoff/internal/driver"
 )
 
 // MigrateConfig has only optional fields.
@@ -20,13 +23,49 @@ type MigrateConfig struct {
 
 // Migrate creates or upgrades Sendoff's tables by running `sendoff migrate`. Every replica can call it at its start.
 func (c *Client[Tx]) Migrate(ctx context.Context, config MigrateConfig) error {
-	if config.Store == "" {
-		pool, err := c.pool(ctx)
-		if err != nil {
-			return fmt.Errorf("sendoff: migrating: %w", err)
-		}
-		config.Store = pool.URL
+	if config.Store != "" {
+		return c.migrate(ctx, config)
 	}
+	pool, err := c.pool(ctx)
+	if err != nil {
+		return fmt.Errorf("sendoff: migrating: %w", err)
+	}
+
+	if role := c.owningRole(ctx, pool); role != "" {
+		config.Store = pool.URLWithRole(role)
+		err := c.migrate(ctx, config)
+		if err == nil || !strings.Contains(err.Error(), "unsupported startup parameter") {
+			return err
+		}
+		c.logger.WarnContext(ctx, "sendoff: the pooler refuses the pool's role, so the login migrates", "role", role)
+	}
+
+	config.Store = pool.URL
+	return c.migrate(ctx, config)
+}
+
+// owningRole returns the pool's role if that owns the tables or can create them. The relay's login must inherit its rights.
+func (c *Client[Tx]) owningRole(ctx context.Context, pool driver.Pool) string {
+	if pool.URLWithRole == nil {
+		return ""
+	}
+
+	rows, err := c.queryApart(ctx, `SELECT current_user::text
+		WHERE current_user <> session_user AND pg_has_role(session_user, current_user, 'USAGE') AND coalesce(
+			(SELECT tableowner = current_user FROM pg_tables WHERE schemaname = $1::text AND tablename = 'outbox'),
+			(SELECT pg_has_role(nspowner, 'USAGE') FROM pg_namespace WHERE nspname = $1::text),
+			has_database_privilege(current_database(), 'CREATE'))`, c.config.Schema)
+	if err != nil {
+		// The pool's hook may need the tables that are about to be created.
+		c.logger.WarnContext(ctx, "sendoff: the pool's role could not be read, so the login migrates", "error", err)
+	}
+	if len(rows) == 0 {
+		return ""
+	}
+	return rows[0][0]
+}
+
+func (c *Client[Tx]) migrate(ctx context.Context, config MigrateConfig) error {
 	command := c.program(config.Binary, map[string]string{"STORE": config.Store, "CONFIG": config.ConfigFile}).command(ctx, "migrate")
 	command.WaitDelay = cleanupTime
 	_, err := command.Output()

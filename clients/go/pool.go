@@ -23,12 +23,16 @@ func (s *store) describePool() poolDescription {
 	}[s.dialect]
 }
 
-// answerProbe gives no value if the query fails. The relay then asks again.
-func (c *Client[Tx]) answerProbe(from *relay, line incoming) {
-	rows, err := within(from.ctx, poolTime, func(ctx context.Context) (rows [][]string, err error) {
-		err = c.apart(ctx, func(db driver.Executor) (err error) { rows, err = db.Query(ctx, line.SQL); return err })
+func (c *Client[Tx]) queryApart(ctx context.Context, sql string, args ...any) ([][]string, error) {
+	return within(ctx, poolTime, func(ctx context.Context) (rows [][]string, err error) {
+		err = c.apart(ctx, func(db driver.Executor) (err error) { rows, err = db.Query(ctx, sql, args...); return err })
 		return rows, err
 	})
+}
+
+// answerProbe gives no value if the query fails. The relay then asks again.
+func (c *Client[Tx]) answerProbe(from *relay, line incoming) {
+	rows, err := c.queryApart(from.ctx, line.SQL)
 	answer := outgoing{Type: "probe"}
 	if err != nil {
 		c.logger.DebugContext(from.ctx, "sendoff: the pool's outbox could not be checked", "error", err)

@@ -17,6 +17,7 @@ const (
 type run[Tx any] struct {
 	worker        *Worker[Tx]
 	start         outgoing
+	poolSize      int
 	subscriptions map[string]*Subscription[Tx]
 	turns         chan struct{}  // Limits the transactions that the relay does not count.
 	answers       sync.WaitGroup // Counts the lines that are being answered.
@@ -28,8 +29,8 @@ type run[Tx any] struct {
 	supervised    chan struct{} // Closed once no further relay will start.
 }
 
-func startRun[Tx any](ctx context.Context, w *Worker[Tx], p program, start outgoing, failures chan error) (_ *run[Tx], err error) {
-	r := &run[Tx]{worker: w, start: start, subscriptions: map[string]*Subscription[Tx]{},
+func startRun[Tx any](ctx context.Context, w *Worker[Tx], p program, start outgoing, poolSize int, failures chan error) (_ *run[Tx], err error) {
+	r := &run[Tx]{worker: w, start: start, poolSize: poolSize, subscriptions: map[string]*Subscription[Tx]{},
 		turns: make(chan struct{}, start.Concurrency), supervised: make(chan struct{})}
 	r.failures.Store(failures)
 	for _, s := range w.subscriptions {

@@ -20,7 +20,7 @@ const (
 	// The server's limits come this long after ours, which gives the clearer error.
 	serverMargin = 2 * time.Second
 	cleanupTime  = 3 * time.Second
-	// After a restart, a pool can hand out several dead connections in a row.
+	// After a restart or a switchover, a pool can hand out several useless connections in a row. A larger pool gets more tries.
 	connectionsMax = 10
 )
 
@@ -42,8 +42,11 @@ type transaction[Tx any] struct {
 	messages  []*claimed
 	hasClaims bool
 	isolation sql.IsolationLevel
+	poolSize  int
 	// A worker reads these while an overdue handler may still be running.
 	called, committed, lost atomic.Bool
+	// Whether the latest connection led to a former primary, and whether any did.
+	stale, hasDiscarded atomic.Bool
 }
 
 // run rolls back on an error, a panic or the end of ctx.
@@ -54,16 +57,23 @@ func (t *transaction[Tx]) run(ctx context.Context, work func(context.Context, Tx
 			return err
 		}
 		err = t.runOn(ctx, session, work)
-		if err == nil || t.called.Load() || !t.lost.Load() || tries == connectionsMax {
+		if err == nil || t.called.Load() || !t.lost.Load() || tries >= max(connectionsMax, t.poolSize+1) {
 			return err
 		}
 	}
 }
 
-func (t *transaction[Tx]) runOn(ctx context.Context, session driver.Session[Tx], work func(context.Context, Tx, *claimed) error) error {
+func (t *transaction[Tx]) runOn(ctx context.Context, session driver.Session[Tx], work func(context.Context, Tx, *claimed) error) (err error) {
 	keep := context.AfterFunc(ctx, session.Abort)
 	defer func() {
-		if keep() {
+		t.stale.Store(t.hasClaims && !t.called.Load() && isReadOnly(err))
+		switch {
+		case !keep():
+		case t.stale.Load():
+			session.Discard()
+			t.hasDiscarded.Store(true)
+			t.lost.Store(true)
+		default:
 			t.lost.Store(releaseSession(ctx, session))
 		}
 	}()

@@ -37,6 +37,9 @@ type WorkerConfig struct {
 	// GracePeriod is how long Run waits for running handlers once its context has ended.
 	// The default is 30 seconds, and a negative one does not wait.
 	GracePeriod time.Duration
+	// AroundTx is like Around, but it starts before the handler has a connection, and ends after the commit or rollback.
+	// The pool's hooks see the values that it passes on, so it can choose a tenant. With it, BatchMax is ignored.
+	AroundTx func(ctx context.Context, d *Delivery, next func(context.Context) error) error
 }
 
 // Worker runs handlers in this process, fed by a relay that runs as its child.
@@ -156,11 +159,17 @@ func (w *Worker[Tx]) newRun(ctx context.Context, failures chan error) (*run[Tx],
 		if err := s.options.checkIsolation(w.client.dialect); err != nil {
 			return nil, err
 		}
-		start.Subscribers = append(start.Subscribers, s.registration())
+
+		entry := s.registration()
+		if w.config.AroundTx != nil && entry.BatchMax > 1 {
+			entry.BatchMax = 1
+			w.client.logger.WarnContext(ctx, "sendoff: BatchMax is ignored, because AroundTx needs a transaction for each message", "subscriber", s.options.Name)
+		}
+		start.Subscribers = append(start.Subscribers, entry)
 	}
 	start.Protocol = protocolFor(start.Subscribers)
 	p := w.client.program(w.config.Binary, map[string]string{
 		"STORE": w.config.Store, "TO": w.config.To, "RELAY_LISTEN": w.config.Listen, "CONFIG": w.config.ConfigFile})
 	p.poolURL = pool.URL
-	return startRun(withoutTrace{ctx}, w, p, start, failures)
+	return startRun(withoutTrace{ctx}, w, p, start, pool.Size, failures)
 }

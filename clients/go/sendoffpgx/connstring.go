@@ -13,6 +13,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"sendoff/internal/driver"
 )
 
 const hookTime = 10 * time.Second
@@ -38,7 +40,7 @@ func connString(config *pgx.ConnConfig) string {
 		return ""
 	}
 	// An empty string takes everything from the PG* variables.
-	text := escapePlus(cmp.Or(config.ConnString(), "postgres://"))
+	text := escapePlus(cmp.Or(driver.WithoutPlanCacheMode(config.ConnString()), "postgres://"))
 	if config.User != parsed.User || config.Password != parsed.Password {
 		text = override(override(text, "user", config.User), "password", config.Password)
 	}
@@ -50,6 +52,39 @@ func connString(config *pgx.ConnConfig) string {
 		text = override(text, "host", config.Host)
 	}
 	return text
+}
+
+// lostSettings warns of restrictions that were set in code, and that the relay does not get.
+func lostSettings(config *pgx.ConnConfig) string {
+	parsed, err := pgconn.ParseConfig(config.ConnString())
+	if err != nil {
+		return ""
+	}
+
+	names := changedFields(&config.Config, parsed, "ChannelBinding", "RequireAuth")
+	if config.TLSConfig != nil && parsed.TLSConfig != nil {
+		names = append(names, changedFields(config.TLSConfig, parsed.TLSConfig, "CipherSuites", "CurvePreferences", "MaxVersion")...)
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return "the relay connects without these settings, which are not in the pool's URL: " + strings.Join(names, ", ")
+}
+
+// changedFields goes by name, because older versions of pgx lack some fields.
+func changedFields[T any](a, b *T, names ...string) []string {
+	return slices.DeleteFunc(names, func(name string) bool {
+		field := reflect.ValueOf(a).Elem().FieldByName(name)
+		return !field.IsValid() || reflect.DeepEqual(field.Interface(), reflect.ValueOf(b).Elem().FieldByName(name).Interface())
+	})
+}
+
+func withRole(text, role string) string {
+	options := "-c role=" + strings.NewReplacer(`\`, `\\`, " ", `\ `).Replace(role)
+	if parsed, err := pgconn.ParseConfig(text); err == nil {
+		options = parsed.RuntimeParams["options"] + " " + options
+	}
+	return override(text, "options", options)
 }
 
 func isURL(text string) bool {

@@ -41,7 +41,16 @@ func (d poolDriver) IsExhausted() bool {
 
 func (d poolDriver) Pool(ctx context.Context) (driver.Pool, error) {
 	config := d.pool.Config()
-	return driver.Pool{URL: poolConnString(ctx, config), Size: int(config.MaxConns)}, nil
+	pool := driver.Pool{URL: poolConnString(ctx, config), Size: int(config.MaxConns)}
+	if pool.URL == "" {
+		return pool, nil
+	}
+
+	pool.Warning = lostSettings(config.ConnConfig)
+	if config.AfterConnect != nil || config.ConnConfig.AfterConnect != nil || config.ConnConfig.RuntimeParams["role"] != "" {
+		pool.URLWithRole = func(role string) string { return withRole(pool.URL, role) }
+	}
+	return pool, nil
 }
 
 func (d poolDriver) Acquire(ctx context.Context) (driver.Session[pgx.Tx], error) {

@@ -74,6 +74,8 @@ func (s *session) Abort() {
 	_ = s.socket.Close()
 }
 
+func (s *session) Discard() { s.Abort() }
+
 func (s *session) Release(ctx context.Context) bool {
 	conn := s.tx.conn
 	s.tx.end(ctx)

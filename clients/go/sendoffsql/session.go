@@ -3,6 +3,7 @@ package sendoffsql
 import (
 	"context"
 	"database/sql"
+	sqldriver "database/sql/driver"
 	"errors"
 	"fmt"
 	"strings"
@@ -104,6 +105,13 @@ func (s *session) killStatement() error {
 	}
 	_, err = other.ExecContext(ctx, fmt.Sprint("KILL QUERY ", s.mysqlID))
 	return err
+}
+
+func (s *session) Discard() {
+	if s.tx != nil {
+		_ = s.tx.Rollback()
+	}
+	_ = s.conn.Raw(func(any) error { return sqldriver.ErrBadConn })
 }
 
 func (s *session) Release(ctx context.Context) bool {

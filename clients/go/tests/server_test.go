@@ -64,6 +64,9 @@ func (d *database) startMySQL(folder string, port int) (restart func()) {
 	var server *exec.Cmd
 	start := func() {
 		server = exec.Command(program, options...)
+		if name := folder + "/data/server"; read(name+".crt") != "" {
+			server.Args = append(server.Args, "--ssl-cert="+name+".crt", "--ssl-key="+name+".key")
+		}
 		is(d.T, server.Start(), nil)
 		equal(d.T, eventually(func() bool { return admin.Ping() == nil }), true)
 	}

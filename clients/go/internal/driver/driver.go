@@ -37,6 +37,8 @@ type Pool struct {
 	Size         int
 	IsSingleConn bool
 	Warning      string // About settings that do not suit a worker.
+	// URLWithRole is set if the pool may take a PostgreSQL role that its URL does not show.
+	URLWithRole func(role string) string
 }
 
 type Executor interface {
@@ -51,7 +53,7 @@ type Statement struct {
 	Args []any
 }
 
-// Session is a connection that runs one handler's transaction. It ends with either Abort or Release.
+// Session is a connection that runs one handler's transaction. It ends with Abort, Discard or Release.
 type Session[Tx any] interface {
 	Executor
 	// Begin also runs the statements, and returns the value that the last one selects.
@@ -62,6 +64,8 @@ type Session[Tx any] interface {
 	Commit(ctx context.Context, closing []Statement) error
 	// Abort frees the transaction's locks after its context has ended, while the handler may still be running.
 	Abort()
+	// Discard closes the connection, so that the pool opens another.
+	Discard()
 	// Release rolls back what is not committed, and reports whether the connection was lost.
 	Release(ctx context.Context) (lost bool)
 }
