@@ -155,11 +155,11 @@ func (c withValues) Value(key any) any {
 
 func (a *attempt[Tx]) handleInHook() error {
 	message := a.messages[0]
-	hook := a.run.worker.config.AroundTx
+	around := a.run.worker.aroundTx
 	a.calledSeq.Store(message.Seq)
-	a.isInHook.Store(hook != nil)
+	a.isInHook.Store(around != nil)
 
-	return wrap(message.ctx, "AroundTx", hook, &message.Delivery, func(ctx context.Context) error {
+	return wrap(message.ctx, "AroundTx", around, &message.Delivery, func(ctx context.Context) error {
 		if a.isInHook.Swap(false) {
 			ctx = withValues{a.ctx, context.WithoutCancel(ctx)}
 		}
@@ -213,10 +213,13 @@ func (a *attempt[Tx]) call(ctx context.Context, tx Tx, message *claimed) error {
 	return wrap(ctx, "Around", a.run.worker.config.Around, d, handler)
 }
 
-type step = func(context.Context) error
+type (
+	step = func(context.Context) error
+	hook = func(context.Context, *Delivery, step) error
+)
 
 // wrap runs the handler once inside a hook, which cannot hide its error.
-func wrap(ctx context.Context, option string, around func(context.Context, *Delivery, step) error, d *Delivery, handler step) error {
+func wrap(ctx context.Context, option string, around hook, d *Delivery, handler step) error {
 	if around == nil {
 		return handler(ctx)
 	}

@@ -37,15 +37,13 @@ type WorkerConfig struct {
 	// GracePeriod is how long Run waits for running handlers once its context has ended.
 	// The default is 30 seconds, and a negative one does not wait.
 	GracePeriod time.Duration
-	// AroundTx is like Around, but it starts before the handler has a connection, and ends after the commit or rollback.
-	// The pool's hooks see the values that it passes on, so it can choose a tenant. With it, BatchMax is ignored.
-	AroundTx func(ctx context.Context, d *Delivery, next func(context.Context) error) error
 }
 
 // Worker runs handlers in this process, fed by a relay that runs as its child.
 type Worker[Tx any] struct {
 	client        *Client[Tx]
 	config        WorkerConfig
+	aroundTx      hook
 	mutex         sync.Mutex
 	subscriptions []*Subscription[Tx]
 	run           atomic.Pointer[run[Tx]] // Nil while stopped.
@@ -55,6 +53,19 @@ type Worker[Tx any] struct {
 // NewWorker returns a worker without subscribers. Add them with Subscribe, Schedule and their variants.
 func NewWorker[Tx any](client *Client[Tx], config WorkerConfig) *Worker[Tx] {
 	return &Worker[Tx]{client: client, config: config}
+}
+
+// AroundTx sets a hook like the option Around, which starts before the handler has a connection, and ends after the commit
+// or rollback. The pool's hooks see the values that it passes on, so it can choose a tenant. With it, BatchMax is ignored.
+// It panics if the worker is running, because handlers would go on without their tenant.
+func (w *Worker[Tx]) AroundTx(around func(ctx context.Context, d *Delivery, next func(context.Context) error) error) {
+	w.mutex.Lock()
+	defer w.mutex.Unlock()
+
+	if w.run.Load() != nil {
+		panic("sendoff: call AroundTx before starting the worker")
+	}
+	w.aroundTx = around
 }
 
 // Run starts the worker, and stops it gracefully once ctx ends.
@@ -161,7 +172,7 @@ func (w *Worker[Tx]) newRun(ctx context.Context, failures chan error) (*run[Tx],
 		}
 
 		entry := s.registration()
-		if w.config.AroundTx != nil && entry.BatchMax > 1 {
+		if w.aroundTx != nil && entry.BatchMax > 1 {
 			entry.BatchMax = 1
 			w.client.logger.WarnContext(ctx, "sendoff: BatchMax is ignored, because AroundTx needs a transaction for each message", "subscriber", s.options.Name)
 		}

@@ -117,12 +117,13 @@ func TestAroundTxChoosesTheTenantOfEachMessagesConnection(t *testing.T) {
 			return errorOf(conn.Exec(ctx, "SELECT set_config('shop.tenant', $1, false)", tenant)) == nil
 		}
 	})), a.config())
-	worker := a.worker(sendoff.WorkerConfig{AroundTx: func(ctx context.Context, d *sendoff.Delivery, next func(context.Context) error) error {
+	worker := a.worker(sendoff.WorkerConfig{})
+	worker.AroundTx(func(ctx context.Context, d *sendoff.Delivery, next func(context.Context) error) error {
 		if d.ID == "unknown" {
 			return errors.New("no such tenant")
 		}
 		return next(context.WithValue(ctx, tenantKey{}, d.ID))
-	}})
+	})
 	options := subscriber(sendoff.Subscriber{BatchMax: 10, Concurrency: 1, AttemptsMax: 1})
 	sendoff.Subscribe(worker, options, func(ctx context.Context, tx pgx.Tx, _ *sendoff.Delivery, _ string) error {
 		return errorOf(tx.Exec(ctx, "INSERT INTO effects VALUES (concat(current_setting('shop.tenant'), $1::text))", ctx.Value(tenantKey{})))

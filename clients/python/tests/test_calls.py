@@ -8,6 +8,7 @@ import sys
 import threading
 import time
 from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from datetime import timedelta
 from pathlib import Path
 
@@ -188,6 +189,39 @@ def test_a_trace_and_around_reach_every_handler(shop, spans):
         ("process paid", False, spans[0].context.span_id),
         ("process paid", True, spans[0].context.span_id),
     ]
+
+
+@each_kind
+def test_around_transaction_surrounds_each_messages_own_transaction(shop, caplog):
+    tenant = ContextVar("tenant")
+
+    @contextmanager
+    def as_tenant(context):
+        n = int(context.message.id)
+        assert n != 4, "no such tenant"
+        tenant.set(n)
+        with suppress(AssertionError):
+            yield
+        assert n != 3, "after the commit"
+
+    shop.own.around_transaction = as_tenant
+    shop.subscribe(
+        "billing",
+        "placed",
+        lambda db, _, __: shop.write(db, tenant.get(), tenant.get() != 5),
+        batch_max=9,
+        attempts_max=1,
+    )
+    shop.send("placed", 0)
+    shop.run(shop.using(lambda connection: resolve(shop.own.drain(connection))))
+
+    shop.send("placed", 1, 2, 3, 4, 5)
+    wait(shop.own.start())
+    eventually(lambda: len(shop.store.query("SELECT 1 FROM sendoff.outbox_delivery WHERE state = 'quarantined'")) == 2)
+    shop.left(2)
+
+    assert shop.store.effects() == [0, 1, 2, 3]
+    assert "batch_max of billing is ignored" in caplog.text
 
 
 @each_kind

@@ -4,7 +4,7 @@ import copy
 import inspect
 import threading
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack, nullcontext, suppress
 from typing import Any
 
 from . import _values
@@ -83,6 +83,10 @@ class Attempt:
 
     def transaction(self, db: Database) -> AbstractAsyncContextManager[None]:
         return db.transaction()
+
+    def entering_hook(self) -> AbstractContextManager[None]:
+        """Encloses the application's code that runs before there is a connection."""
+        return nullcontext()
 
     def calling(self) -> None:
         """Runs before each call of the handler."""

@@ -86,7 +86,7 @@ export class Attempt {
     if (waitsForHandler) timer.unref();
 
     const applied: Outcome = { outcome: "applied" };
-    const conclude = async (handled: Promise<void>): Promise<void> => {
+    const conclude = async (handled: Promise<unknown>): Promise<void> => {
       try {
         await handled;
         // It may have returned early, because of the signal.
@@ -96,8 +96,9 @@ export class Attempt {
         applied.cause = cause;
       }
     };
+    const transact = (work: Work): Promise<void> => (this.#transaction = this.#inTurn(work));
     try {
-      await handle({ subscriber, driver, pool, contexts: this.#contexts(), conclude, transact: (work) => (this.#transaction = this.#inTurn(work)) });
+      await handle({ subscriber, driver, pool, contexts: this.#contexts(), abort: this.#abort, conclude, transact });
       return applied;
     } catch (cause) {
       if (!this.#transaction && !verdictOf(cause) && isReadOnlyError(cause)) await this.#checkPool(cause);

@@ -40,3 +40,9 @@ export type GiveUpContext = AttemptContext & GiveUp;
 
 /** `db` is what the handler gets. The hook can replace the handler's error, but not hide it. */
 export type Around = (run: () => Promise<unknown>, context: AttemptContext & { subscriber: string; message: Delivery; db: unknown }) => unknown;
+
+/** Like `Around`, but it starts before the handler has a connection, and ends after the commit or rollback. */
+export type AroundTransaction = (
+  run: () => Promise<unknown>,
+  context: Omit<AttemptContext, keyof MemberContext> & { subscriber: string; message: Delivery },
+) => unknown;

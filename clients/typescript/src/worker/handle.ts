@@ -1,6 +1,7 @@
 // Calls a subscriber's handler, inside its transaction or before it, for the worker and for `drain`.
 
 import { AsyncResource } from "node:async_hooks";
+import { type Abort, unlessAborted } from "../abort.js";
 import { checkSyncResult, checkWork, refuseGenerator, type Work } from "../apply.js";
 import { tolerating } from "../barrier/late.js";
 import type { Delivery } from "../delivery.js";
@@ -12,16 +13,20 @@ import type { AttemptContext, CallContext, GiveUp, MemberContext } from "./conte
 import { Results } from "./result.js";
 import type { Subscriber } from "./subscriber.js";
 
+type Step = () => Promise<unknown>;
+
 export interface Handling {
   subscriber: Subscriber;
   driver: Driver;
   /** For a handler without a transaction. */
   pool: object;
   contexts: Map<Delivery, Omit<AttemptContext, keyof MemberContext> & Partial<GiveUp>>;
+  /** Ends the wait for an `aroundTransaction` that hangs. */
+  abort?: Abort;
   /** Calls `work` for each message that is new, in one transaction. */
   transact(work: Work): Promise<void>;
   /** Has the last word on the attempt's outcome, which the spans record. */
-  conclude?(handled: Promise<void>): Promise<void>;
+  conclude?(handled: Promise<unknown>): Promise<unknown>;
 }
 
 /** Resolves only if the messages are done. Each has a span, from before the transaction until the outcome is known. */
@@ -31,13 +36,35 @@ export async function handle(handling: Handling): Promise<void> {
   for (const [message, { attempt, reason }] of contexts) spans.set(message, startAttemptSpan(message, { subscriber: subscriber.name, attempt, reason, pool }));
   const [first] = spans.values();
   try {
-    await conclude(first!.run(() => callAll(handling, spans)));
+    await conclude(first!.run(() => inOuterHook(handling, () => callAll(handling, spans))));
   } catch (error) {
     for (const span of spans.values()) span.fail(error);
     throw error;
   } finally {
     for (const span of spans.values()) span.end();
   }
+}
+
+function inOuterHook({ subscriber, contexts, abort }: Handling, work: Step): Promise<unknown> {
+  const { name, aroundTransaction } = subscriber;
+  if (!aroundTransaction) return work();
+
+  const [message, context] = contexts.entries().next().value!;
+  const hook = async (run: Step): Promise<unknown> => aroundTransaction(run, { ...context, subscriber: name, message });
+  return new AsyncResource("sendoff").runInAsyncScope(() => wrap("aroundTransaction", (run) => unlessAborted(hook(run), abort), work));
+}
+
+/** Runs `work` once inside a hook, which can replace its error but not hide it. */
+async function wrap(option: string, hook: (run: Step) => unknown, work: Step): Promise<unknown> {
+  let running: Promise<unknown> | undefined;
+  const start = (promise: Promise<unknown>): Promise<unknown> => (promise.catch(() => {}), promise);
+
+  try {
+    await hook(() => (running ??= start(work())));
+  } finally {
+    await (running ??= Promise.reject(invalid(`${option} must call its first argument`))).catch(() => {});
+  }
+  return running;
 }
 
 async function callAll(handling: Handling, spans: Map<Delivery, AttemptSpan>): Promise<void> {
@@ -89,16 +116,7 @@ async function callFirst({ subscriber, driver, pool, transact }: Handling, messa
 
 function call({ name, work, around }: Subscriber, db: object, message: Delivery, context: AttemptContext): Promise<unknown> {
   const handler = async (): Promise<unknown> => refuseGenerator(await marker.sendoffHandler(() => work(db, message, context)));
-  async function wrapped(): Promise<unknown> {
-    let running: Promise<unknown> | undefined;
-    const start = (promise: Promise<unknown>): Promise<unknown> => (promise.catch(() => {}), promise);
-    try {
-      await around!(() => (running ??= start(handler())), { ...context, subscriber: name, message, db });
-    } finally {
-      await (running ??= Promise.reject(invalid("around must call its first argument"))).catch(() => {});
-    }
-    return running;
-  }
+  const wrapped: Step = () => wrap("around", (run) => around!(run, { ...context, subscriber: name, message, db }), handler);
   // Otherwise a handler's `enterWith` would last into the next message.
   return new AsyncResource("sendoff").runInAsyncScope(around ? wrapped : handler);
 }

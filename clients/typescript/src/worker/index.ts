@@ -12,7 +12,7 @@ import { settings } from "../settings.js";
 import { checkOptions } from "../validate.js";
 import { Attempt, type Resources } from "./attempt.js";
 import { findBinary } from "./binary.js";
-import type { Around, AttemptContext, CallContext } from "./context.js";
+import type { Around, AroundTransaction, AttemptContext, CallContext } from "./context.js";
 import { describe } from "./describe.js";
 import { type Drain, drain } from "./drain.js";
 import type { Program } from "./program.js";
@@ -38,6 +38,8 @@ export interface WorkerOptions {
   binary?: string | undefined;
   /** Wraps every handler, for logging, error reports or a context. */
   around?: Around | undefined;
+  /** Wraps every handler with its transaction, so it can choose a tenant. With it, `batchMax` is ignored. */
+  aroundTransaction?: AroundTransaction | undefined;
   /** Receives handlers' errors and the relay's log. Default: standard error. */
   logger?: Logger | undefined;
   /** Receives handlers' errors, and the relay's if it ends. They are then not printed, but `logger` still gets them. */
@@ -56,7 +58,7 @@ export interface RunTickOptions extends TickTimes, DrainOptions {
   connection?: Connection | undefined;
 }
 
-const OPTIONS = ["store", "concurrency", "to", "listen", "config", "binary", "around", "logger", "onError"];
+const OPTIONS = ["store", "concurrency", "to", "listen", "config", "binary", "around", "aroundTransaction", "logger", "onError"];
 const START_MS = 10_000;
 const RESTART_MS = { first: 250, max: 30_000 };
 
@@ -80,7 +82,9 @@ export class Worker<D extends Connection = Connection> {
 
   constructor(database: D, options: WorkerOptions = {}) {
     checkOptions("the worker's options", options, OPTIONS);
-    if (options.around !== undefined && typeof options.around !== "function") throw invalid("around must be a function");
+    for (const hook of ["around", "aroundTransaction"] as const) {
+      if (options[hook] !== undefined && typeof options[hook] !== "function") throw invalid(`${hook} must be a function`);
+    }
     const driver = poolDriver(database);
     this.#options = { ...options };
     this.#log = options.logger === undefined ? print : logTo(options.logger);
@@ -141,7 +145,8 @@ export class Worker<D extends Connection = Connection> {
   #add(given: Pick<Subscriber, "name" | "topics" | "schedule" | "work" | "options">): this {
     if (this.#run) throw invalid("subscribe before starting the worker");
     const { name } = given;
-    const added = subscriber(this.#resources.driver, { ...given, around: this.#options.around, log: this.#log });
+    const { around, aroundTransaction } = this.#options;
+    const added = subscriber(this.#resources.driver, { ...given, around, aroundTransaction, log: this.#log });
     if (this.#subscribers.has(name)) throw invalid(`two subscribers are called ${name}; give one several topics instead`);
     this.#subscribers.set(name, added);
     return this;

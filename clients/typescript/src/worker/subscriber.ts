@@ -6,7 +6,7 @@ import { type Driver, type Isolation, ISOLATIONS } from "../drivers/driver.js";
 import { invalid } from "../errors.js";
 import type { Log } from "../log.js";
 import { checkPattern, checkOptions } from "../validate.js";
-import type { Around, AttemptContext, GiveUpContext } from "./context.js";
+import type { Around, AroundTransaction, AttemptContext, GiveUpContext } from "./context.js";
 import { onTicks, type Tick } from "./schedule.js";
 
 export interface SubscribeOptions<Tx = unknown, M = Delivery> {
@@ -48,6 +48,7 @@ export interface Subscriber {
   schedule?: object;
   work: (db: object, delivery: Delivery, context: AttemptContext) => unknown;
   around: Around | undefined;
+  aroundTransaction: AroundTransaction | undefined;
   log: Log;
   isolation: Isolation | undefined;
   transaction: boolean;
@@ -74,7 +75,13 @@ export function subscriber(driver: Driver, given: Omit<Subscriber, "isolation" |
   if (onGiveUp) checkWork(driver, onGiveUp);
   const isolation = driver.dialect === "sqlite" ? undefined : options.isolation;
   if (isolation && driver.ignoresIsolation) throw invalid(`subscriber ${name} sets isolation, so the adapter's transaction must take it as its second parameter`);
-  return { ...given, work: schedule ? onTicks(work) : work, options: { ...options }, isolation, transaction, timeoutMs };
+
+  let { batchMax } = options;
+  if (given.aroundTransaction && Number(batchMax) > 1) {
+    given.log("warn", `the batchMax of ${name} is ignored, because aroundTransaction needs a transaction for each message`);
+    batchMax = 1;
+  }
+  return { ...given, work: schedule ? onTicks(work) : work, options: { ...options, batchMax }, isolation, transaction, timeoutMs };
 }
 
 function checkSubscribeOptions(options: Options): void {

@@ -39,7 +39,7 @@ class Worker(BaseWorker):
         limits = self._limits(environment)
         turns = Turns(asyncio.Semaphore, limits)
         enter = entering_async(self._connect)
-        resources = Resources(enter, self._lend_pool, self.around, True, turns.take, self._forget_session)
+        resources = Resources(enter, self._lend_pool, self._hooks(), True, turns.take, self._forget_session)
         self._tasks = {kind: Tasks(resources, limits) for kind in (True, False)}
         self._relay = self._new_relay(program, environment, resources, self._tasks)
         try:
@@ -93,7 +93,7 @@ class Worker(BaseWorker):
     async def _drain(
         self, connection: Any, advance: timedelta | None, attempt: int, tick: tuple[Subscriber, Message] | None = None
     ) -> int:
-        resources = Resources(using(connection), self._test_pool, self.around, is_async=True)
+        resources = Resources(using(connection), self._test_pool, self._hooks(), is_async=True)
         return await drain(
             connection,
             resources,

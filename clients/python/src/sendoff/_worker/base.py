@@ -9,12 +9,13 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 from .._calls import check_runs
 from .._drivers import Database
 from .._errors import InvalidInput
+from .._log import log
 from .._message import Message
 from .._settings import settings
 from . import binary as _binary
 from . import pools, urls
 from .drained_store import drained_store
-from .handling import Around, Resources
+from .handling import Around, Hooks, Resources
 from .pool_link import PoolLink
 from .relay import Relay, Runners
 from .subscriber import Handler, Options, ScheduleOptions, Subscriber
@@ -40,11 +41,15 @@ class BaseWorker:
         listen: str | None = None,
         config: _binary.Path | None = None,
         around: Around | None = None,
+        around_transaction: Around | None = None,
     ) -> None:
         """`connect` is a pool, an engine, a sessionmaker or a function that opens a connection."""
-        if around is not None and not callable(around):
-            raise InvalidInput("around must be a function that returns a context manager")
+        for name, hook in {"around": around, "around_transaction": around_transaction}.items():
+            if hook is not None and not callable(hook):
+                raise InvalidInput(f"{name} must be a function that returns a context manager")
+
         self.around = around
+        self.around_transaction = around_transaction
         self._pool = connect
         self._connect = pools.connector(connect)
         self.store = store
@@ -150,6 +155,9 @@ class BaseWorker:
             raise InvalidInput(f"the handler must be a function, not {type(handler).__name__}")
         return check_runs(handler)
 
+    def _hooks(self) -> Hooks:
+        return Hooks(self.around, self.around_transaction)
+
     def _lend_pool(self) -> AbstractContextManager[Any]:
         return nullcontext(self._pool)
 
@@ -212,6 +220,13 @@ class BaseWorker:
     def _new_relay(
         self, program: _binary.Program, environment: dict[str, str], resources: Resources, runners: Runners
     ) -> Relay:
+        for subscriber in self._subscribers:
+            if self.around_transaction and subscriber.registration.pop("batch_max", 1) != 1:
+                log.warning(
+                    "the batch_max of %s is ignored, because around_transaction needs a transaction for each message",
+                    subscriber.name,
+                )
+
         pool = PoolLink(environment, self._pool_url, resources, runners[True])
         return Relay(program, pool, self._limits(environment).concurrency, self._subscribers, runners)
 

@@ -109,7 +109,7 @@ class Worker(BaseWorker):
         self, connection: Any, advance: timedelta | None, attempt: int, tick: tuple[Subscriber, Message] | None = None
     ) -> int:
         check_synchronous(connection)
-        resources = Resources(using(connection), self._test_pool, self.around, is_async=False)
+        resources = Resources(using(connection), self._test_pool, self._hooks(), is_async=False)
         return run(
             drain(
                 connection, resources, self._subscribers, advance, attempt, self._drained_store, self._run_tasks, tick
@@ -134,7 +134,7 @@ class Worker(BaseWorker):
                     yield end
 
         enter = entering(self._connect, "sendoff.aio.Worker")
-        return Resources(enter, self._lend_pool, self.around, False, turn, self._forget_session)
+        return Resources(enter, self._lend_pool, self._hooks(), False, turn, self._forget_session)
 
     def _release_connection(self) -> bool:
         """Returns false if this thread keeps a connection, as a session with uncommitted work must."""

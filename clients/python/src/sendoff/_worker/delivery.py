@@ -5,8 +5,8 @@ import threading
 import time
 import traceback
 from base64 import b64decode
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager, suppress
 from types import FrameType
 from typing import Any
 
@@ -135,6 +135,15 @@ class Delivery(Attempt):
             elif self._failure == "failed" and await is_disconnected(db):
                 self._failure = "disconnected"
             raise
+
+    @contextmanager
+    def entering_hook(self) -> Iterator[None]:
+        """The hook's error uses an attempt, but a lack of connections after it does not."""
+        self.calling()
+        yield
+        with self._lock:
+            self._check()
+            self._failure = "unavailable"
 
     def calling(self) -> None:
         with self._lock:

@@ -27,11 +27,17 @@ STALE_CONNECTIONS_MAX = 32
 
 
 @dataclass(frozen=True)
+class Hooks:
+    around: Around | None
+    around_transaction: Around | None
+
+
+@dataclass(frozen=True)
 class Resources:
     enter: Enter
     # Encloses a handler without a transaction, and gives its first argument.
     lend_pool: Callable[[], AbstractContextManager[Any]]
-    around: Around | None
+    hooks: Hooks
     is_async: bool
     # Limits the transactions of such handlers, which the relay does not count.
     turn: Callable[[], AbstractAsyncContextManager[EndTurn | None]] = nullcontext
@@ -54,6 +60,17 @@ class Handling:
 
     async def run(self) -> None:
         """Returns only if the messages are done."""
+        hook = self.resources.hooks.around_transaction
+        if hook is None:
+            return await self._handle()
+
+        [context] = self.contexts
+        async with StrictStack() as stack:
+            with self.attempt.entering_hook():
+                await self._enter(stack, hook(context))
+            await self._handle()
+
+    async def _handle(self) -> None:
         if len(self.contexts) > 1:
             return await self._apply_once(self._call_isolated)
         if self.subscriber.transaction:
@@ -97,8 +114,8 @@ class Handling:
             stack.enter_context(span.active())
             stack.callback(current.reset, current.set(context))
             stack.callback(handled_topic.reset, handled_topic.set(message.topic))
-            if self.resources.around:
-                await self._enter(stack, self.resources.around(context))
+            if self.resources.hooks.around:
+                await self._enter(stack, self.resources.hooks.around(context))
             await self.subscriber.parameters.call(handler, context)
             if self.subscriber.transaction and hasattr(db, "autoflush"):
                 # So that `around` covers SQLAlchemy's pending writes and `before_commit` listeners.
