@@ -8,6 +8,9 @@ export SSL_CERT_FILE=/dev/null
 ec='ec -pkeyopt ec_paramgen_curve:P-256'
 is_ca=basicConstraints=critical,CA:TRUE
 is_local=subjectAltName=DNS:localhost
+# Newer versions of OpenSSL refuse a negative number of days, and take dates instead.
+expired=(-days -1)
+if [[ $(openssl x509 -help 2>&1) == *-not_after* ]]; then expired=(-not_before 20200101000000Z -not_after 20200102000000Z); fi
 
 # NAME COMMON-NAME ISSUER [EXTENSIONS [OPTION...]]. The issuer - is the certificate itself.
 # Before OpenSSL 3.2, a certificate without extensions is version 1.
@@ -51,7 +54,7 @@ issue common-address 127.0.0.1 ca
 issue elsewhere localhost ca subjectAltName=DNS:other.test
 issue unreadable localhost ca 'subjectAltName=DNS:\0377.test'
 issue v1 localhost ca
-issue expired localhost ca $is_local -days -1
+issue expired localhost ca $is_local "${expired[@]}"
 issue for-clients localhost ca "$is_local\nextendedKeyUsage=clientAuth"
 issue critical localhost ca "$is_local\n1.2.3.4=critical,ASN1:NULL"
 issue ca-as-leaf localhost ca "$is_ca\n$is_local"
@@ -62,12 +65,12 @@ key=ed25519 issue ed25519 localhost - "$is_ca\n$is_local"
 key=rsa-pss issue pss localhost - "$is_ca\n$is_local" -sha384
 
 authority mid ca $is_ca
-authority old-mid ca $is_ca -days -1
+authority old-mid ca $is_ca "${expired[@]}"
 authority leaf ca basicConstraints=CA:FALSE
 authority unmarked ca subjectAltName=DNS:other.test
 authority v1-mid ca
 authority v1-root -
-authority old-root - $is_ca -days -1
+authority old-root - $is_ca "${expired[@]}"
 authority client-root - "$is_ca\nextendedKeyUsage=clientAuth"
 authority no-signing - "$is_ca\nkeyUsage=digitalSignature"
 authority narrow ca "$is_ca\nnameConstraints=permitted;DNS:a.test"
