@@ -42,7 +42,7 @@ type gormDriver struct {
 func (d gormDriver) Pool(ctx context.Context) (driver.Pool, error) {
 	pool, err := d.Driver.Pool(ctx)
 	if d.Dialect() != driver.SQLite {
-		pool.URL = driver.WithoutPlanCacheMode(dsn(d.db.Dialector))
+		pool.URL = dsn(d.db.Dialector)
 	}
 	return pool, err
 }

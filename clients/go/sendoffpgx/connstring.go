@@ -13,8 +13,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
-
-	"sendoff/internal/driver"
 )
 
 const hookTime = 10 * time.Second
@@ -40,7 +38,7 @@ func connString(config *pgx.ConnConfig) string {
 		return ""
 	}
 	// An empty string takes everything from the PG* variables.
-	text := escapePlus(cmp.Or(driver.WithoutPlanCacheMode(config.ConnString()), "postgres://"))
+	text := escapePlus(cmp.Or(config.ConnString(), "postgres://"))
 	if config.User != parsed.User || config.Password != parsed.Password {
 		text = override(override(text, "user", config.User), "password", config.Password)
 	}

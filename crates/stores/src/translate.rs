@@ -10,12 +10,13 @@ const ESSENTIAL: [&str; 13] = [
     "binding", "dsn",
 ];
 /// Except for these.
-const HARMLESS: [&str; 17] = [
+const HARMLESS: [&str; 18] = [
     "sslresponsetimeout",
     "failovermode",
     "sockettimeout",
     "sqlmode",
     "defaultqueryexecmode",
+    "plancachemode",
     "preferquerymode",
     "poolmode",
     "insecureauth",
