@@ -9,6 +9,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 
 const HEAD_START: Duration = Duration::from_secs(1);
 
@@ -30,6 +31,19 @@ pub(crate) async fn race<T, E>(
             },
             () = sleep(HEAD_START), if !waiting.is_empty() => {}
         }
+    }
+}
+
+/// Runs a search for the primary, and starts it again if another search finds that the primary was `replaced`.
+/// It could otherwise wait until a frozen former primary answers, and take that for the next failover.
+pub(crate) async fn restarting_at_failover<F: Future>(
+    replaced: CancellationToken,
+    search: impl Fn() -> F,
+) -> F::Output {
+    tokio::select! {
+        biased;
+        () = replaced.cancelled() => search().await,
+        found = search() => found,
     }
 }
 

@@ -29,7 +29,7 @@ use super::server::Server;
 use super::sql::server as sql;
 use crate::connections::{CONNECTIONS_MIN, Connections, Pooled};
 use crate::password::PasswordCommand;
-use crate::race::race;
+use crate::race::{race, restarting_at_failover};
 use crate::rotation::Rotation;
 
 /// How long a call waits before each probe.
@@ -115,7 +115,6 @@ struct Search<'a> {
     operation: &'static str,
     role: Role,
     setup: &'a str,
-    routes: Routes,
     is_probe: bool,
 }
 
@@ -148,8 +147,7 @@ impl Connector {
         setup: &str,
     ) -> Result<Session> {
         let role = if self.address.hosts.len() > 1 { Role::Primary } else { role };
-        let routes = self.routes().clone();
-        self.find(&Search { operation, role, setup, routes, is_probe: false }).await
+        self.find(&Search { operation, role, setup, is_probe: false }).await
     }
 
     /// Awaits a call until `limit`, or until another server takes over.
@@ -194,11 +192,10 @@ impl Connector {
 
     fn probe(self: &Arc<Self>) {
         let Ok(permit) = Arc::clone(&self.probes).try_acquire_owned() else { return };
-        let (this, routes) = (Arc::clone(self), self.routes().clone());
+        let this = Arc::clone(self);
         tokio::spawn(async move {
             let (operation, role) = ("finding the primary", Role::Primary);
-            let _ =
-                this.find(&Search { operation, role, setup: "DO 0", routes, is_probe: true }).await;
+            let _ = this.find(&Search { operation, role, setup: "DO 0", is_probe: true }).await;
             sleep(STALL / 2).await;
             drop(permit);
         });
@@ -211,12 +208,16 @@ impl Connector {
 
     async fn find(&self, search: &Search<'_>) -> Result<Session> {
         self.refresh_password().await?;
-        self.rotation.connect(|| self.try_hosts(search).boxed()).await
+
+        let replaced = self.routes().current.as_ref().map(|origin| origin.replaced.clone());
+        let search_once = || self.rotation.connect(|| self.try_hosts(search).boxed());
+        restarting_at_failover(replaced.unwrap_or_default(), search_once).await
     }
 
     async fn try_hosts(&self, search: &Search<'_>) -> Result<Session> {
         let mut hosts: Vec<&Host> = self.address.hosts.iter().collect();
-        hosts.sort_by_key(|host| search.rank(|endpoint| endpoint.host == **host));
+        let routes = self.routes().clone();
+        hosts.sort_by_key(|host| search.rank(&routes, |endpoint| endpoint.host == **host));
         let mut attempts = Vec::new();
         for host in hosts {
             attempts.push(self.try_host(search, host).boxed());
@@ -230,7 +231,8 @@ impl Connector {
     async fn try_host(&self, search: &Search<'_>, host: &Host) -> Outcome {
         let resolved = self.resolve(search.operation, host).boxed();
         let mut endpoints = self.bounded(search.operation, host, resolved).await?;
-        endpoints.sort_by_key(|one| search.rank(|endpoint| endpoint == one));
+        let routes = self.routes().clone();
+        endpoints.sort_by_key(|one| search.rank(&routes, |endpoint| endpoint == one));
         let mut attempts = Vec::new();
         for endpoint in endpoints {
             let attempt = self.attempt(search, endpoint).boxed();
@@ -410,12 +412,12 @@ impl Search<'_> {
     ///
     /// A Group Replication primary that is cut off from its group still looks writable, although
     /// its commits hang. A probe therefore asks the other members first.
-    fn rank(&self, matches: impl Fn(&Endpoint) -> bool) -> u8 {
-        match &self.routes.current {
+    fn rank(&self, routes: &Routes, matches: impl Fn(&Endpoint) -> bool) -> u8 {
+        match &routes.current {
             Some(current) if matches(&current.endpoint) => {
                 if self.is_probe && current.server.is_single_primary() { 2 } else { 0 }
             }
-            _ if self.routes.former.as_ref().is_some_and(&matches) => 3,
+            _ if routes.former.as_ref().is_some_and(&matches) => 3,
             _ => 1,
         }
     }

@@ -31,6 +31,7 @@ use super::sql;
 use super::statement::{Prepared, Whole};
 use super::wake_ups::WakeUps;
 use crate::connections::{CONNECTIONS_DEFAULT, Connections, Pooled};
+use crate::race::restarting_at_failover;
 
 /// The purpose of a connection, which selects its settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -145,13 +146,7 @@ impl Connector {
         if !wait.is_zero() {
             tokio::time::sleep(wait).await;
         }
-        let replaced = self.primary().replaced.clone();
-        let connected = tokio::select! {
-            biased;
-            // Another call found the new primary, so stop waiting for the old one.
-            () = replaced.cancelled() => self.connect_now(usage).await,
-            connected = self.connect_now(usage) => connected,
-        };
+        let connected = self.connect_now(usage).await;
         self.start_watchdog();
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         match &connected {
@@ -197,6 +192,11 @@ impl Connector {
     }
 
     async fn connect_now(self: &Arc<Self>, usage: Use) -> Result<Session> {
+        let replaced = self.primary().replaced.clone();
+        restarting_at_failover(replaced, || self.search(usage)).await
+    }
+
+    async fn search(self: &Arc<Self>, usage: Use) -> Result<Session> {
         let last = self.endpoint();
         let awaits_answer = AtomicBool::new(false);
         let attempt = |endpoint| self.attempt(endpoint, usage, &awaits_answer).boxed();

@@ -7,6 +7,7 @@ mod busy_key;
 mod costs;
 mod database;
 mod floors;
+mod former_primary;
 mod lag;
 mod lines;
 mod rewind;
