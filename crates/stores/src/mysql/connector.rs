@@ -232,7 +232,7 @@ impl Connector {
         let resolved = self.resolve(search.operation, host).boxed();
         let mut endpoints = self.bounded(search.operation, host, resolved).await?;
         let routes = self.routes().clone();
-        endpoints.sort_by_key(|one| search.rank(&routes, |endpoint| endpoint == one));
+        endpoints.sort_by_key(|candidate| search.rank(&routes, |endpoint| endpoint == candidate));
         let mut attempts = Vec::new();
         for endpoint in endpoints {
             let attempt = self.attempt(search, endpoint).boxed();

@@ -22,6 +22,8 @@ use crate::connections::Priority;
 /// The delay after a failure, such as `LISTEN` on a standby.
 const PAUSE: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(300);
+/// How long `LISTEN` waits for an idle connection before it asks for one like any other call.
+const IDLE_WAIT_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(super) struct Listener {
@@ -97,7 +99,7 @@ async fn listen_once(connector: &Connector, pool: &Pool, is_separate: bool) -> R
     }
 
     // A waiting call makes the pool grow. Beside a locked table, that would happen in every worker at once.
-    connector.connections.not_busy().await;
+    let _ = tokio::time::timeout(IDLE_WAIT_MAX, connector.connections.not_busy()).await;
 
     let listen = async {
         let mut checkout = pool.checkout(OPERATION).await?;
