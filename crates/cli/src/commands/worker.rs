@@ -53,6 +53,9 @@ pub(crate) async fn run(
     let (hint_sender, hints) = mpsc::sync_channel(1);
     let application = Application::start(start, hint_sender);
     tokio::spawn(supervise(Arc::clone(&application), Stop::listen()?, parent));
+    if application.start.heartbeat == Some(true) {
+        tokio::spawn(worker::send_heartbeats(Arc::clone(&application), relay_settings.lease));
+    }
     // Whoever chose a format reads the log from standard error.
     if application.start.log == Some(true) && configuration.set(&settings::LOG_FORMAT).is_none() {
         application.forward_log();

@@ -1,4 +1,4 @@
-//! Tells the application when its worker stops being ready, and when it recovers.
+//! Tells the application whether its worker is alive and ready.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +11,23 @@ use super::protocol::Outgoing;
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// The start and a quick reconnection must not fail the application's health check.
 const FAILED_CHECKS_MAX: u32 = 12;
+
+const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);
+/// By then, other workers have long taken over the claims, so nothing is gained by waiting.
+const SILENT_LEASES_MAX: u32 = 3;
+/// A short lease must not get a relay killed on a busy machine.
+const SILENCE_ALWAYS_ALLOWED: Duration = Duration::from_secs(10);
+
+/// Lets the application tell a frozen relay from an idle one.
+pub(crate) async fn send_heartbeats(application: Arc<Application>, lease: Duration) {
+    let silence_max = lease.saturating_mul(SILENT_LEASES_MAX).max(SILENCE_ALWAYS_ALLOWED);
+    let silence_max_ms = u64::try_from(silence_max.as_millis()).unwrap_or(u64::MAX);
+
+    loop {
+        application.output.offer(&Outgoing::Heartbeat { silence_max_ms });
+        tokio::time::sleep(HEARTBEAT_EVERY).await;
+    }
+}
 
 pub(crate) async fn report_health(application: Arc<Application>, readiness: Readiness) {
     let (mut reported, mut failed_checks) = (true, 0_u32);

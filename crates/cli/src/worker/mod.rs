@@ -17,7 +17,7 @@ mod unanswered;
 
 pub(crate) use application::{Application, Phase};
 pub(crate) use drain::{answer_drains, print_tick};
-pub(crate) use health::report_health;
+pub(crate) use health::{report_health, send_heartbeats};
 pub(crate) use hints::wake_on_hints;
 pub(crate) use input::read_start;
 pub(crate) use probe::Probe;

@@ -21,6 +21,7 @@ pub(crate) struct Start {
     pub(crate) subscribers: Vec<Subscription>,
     pub(crate) pool: Option<Pool>,
     pub(crate) log: Option<bool>,
+    pub(crate) heartbeat: Option<bool>,
 }
 
 impl Start {
@@ -121,6 +122,9 @@ pub(super) enum Outgoing<'a> {
     Ready,
     Health {
         ready: bool,
+    },
+    Heartbeat {
+        silence_max_ms: u64,
     },
     Probe {
         sql: &'a str,

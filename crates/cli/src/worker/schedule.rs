@@ -44,6 +44,13 @@ impl TestTick {
         let unknown =
             || Error::invalid(OPERATION, format!("the worker has no schedule {:?}", self.name));
         let schedule = times.ok_or_else(unknown)?.parse(&self.name)?;
+
+        // No worker would start with such a schedule, so its test must not pass.
+        if schedule.next_after(Timestamp::UNIX_EPOCH).is_none() {
+            let what = format!("the date of the schedule {schedule} never comes");
+            return Err(Error::invalid(OPERATION, what));
+        }
+
         Ok(self.since.map_or_else(|| schedule.tick_at(self.at), |since| Tick::new(self.at, since)))
     }
 }

@@ -108,6 +108,25 @@ fn the_log_reaches_the_application_once_unless_it_has_a_format() {
 }
 
 #[test]
+fn heartbeats_repeat_and_allow_a_silence_of_three_leases() {
+    let folder = Folder::with_store();
+    let mut line = start(&json!({}));
+    line["heartbeat"] = true.into();
+
+    let applications = [("3s", 10_000), ("4s", 12_000)].map(|(lease, silence_max_ms)| {
+        let mut command = folder.command(&["worker"]);
+        command.env("SENDOFF_RELAY_LEASE", lease).env("SENDOFF_RELAY_PUBLISH_TIMEOUT", "1s");
+        (Application::spawn(command, &line), silence_max_ms)
+    });
+
+    for (mut application, silence_max_ms) in applications {
+        for _ in 0..2 {
+            assert_eq!(application.next("heartbeat")["silence_max_ms"], silence_max_ms);
+        }
+    }
+}
+
+#[test]
 fn a_result_for_a_lost_claim_is_not_logged() {
     on_each(|folder| {
         let mut application = Application::start(folder);
