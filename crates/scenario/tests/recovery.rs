@@ -1,12 +1,14 @@
 //! Ends a scenario: the handlers are fixed, and the operator repairs what is left until all work is done.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use sendoff_core::barrier::BarrierState;
 use sendoff_core::message::split_subscriber;
 use sendoff_core::schedule::Tick;
-use sendoff_core::store::delivery::{DeliveryState, HistoryOf};
+use sendoff_core::store::delivery::{DeliveryState, EndedDelivery, HistoryOf};
 use sendoff_core::store::{MessageFilter, MessageStatus, QUARANTINED_BY_OPERATOR};
+use sendoff_core::worker::message_status;
 use tokio::time::sleep;
 
 use crate::entries::{Command, Setting};
@@ -50,7 +52,26 @@ pub(crate) async fn run(world: &World, mut fleet: Fleet) {
     view::take(world).await;
     let deliveries = world.store.deliveries().unwrap();
     let outcomes = deliveries.history(HistoryOf::All, i64::MAX, ROWS_MAX).await.unwrap();
+    let has_finished = world.ledger().unfinished.is_none();
+    if has_finished {
+        check_statuses(world, &outcomes).await;
+    }
     world.ledger().outcomes = outcomes;
+}
+
+/// An application sees each subscriber's newest outcome, however often the message was run.
+async fn check_statuses(world: &World, newest_first: &[EndedDelivery]) {
+    let mut checked = BTreeSet::new();
+    for EndedDelivery { subscriber, names, outcome, .. } in newest_first {
+        if names.topic == Tick::TOPIC || !checked.insert((subscriber, &names.source, &names.id)) {
+            continue;
+        }
+
+        let status = message_status(&world.store, &names.source, &names.id).await.unwrap();
+        let shown = status.subscribers.iter().find(|shown| shown.subscriber == *subscriber);
+        let expected = outcome.replace(EndedDelivery::DUPLICATE, EndedDelivery::HANDLED);
+        assert_eq!(shown.map(|shown| shown.state.to_string()), Some(expected), "{}", names.id);
+    }
 }
 
 async fn remaining_work(world: &World, rows: &[Row], healed_at: Moment) -> Option<String> {

@@ -8,6 +8,7 @@ mod dynamodb;
 mod environment;
 mod handler_cases;
 mod large_writes;
+mod message_status;
 mod mysql;
 #[cfg(feature = "sqlx-0_9-sqlite")]
 mod on_thread;

@@ -17,8 +17,8 @@ use crate::inbox::ConsumerName;
 use crate::store::PauseScope;
 use crate::store::delivery::{
     BatchStore, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore,
-    Exchange, FanOut, Follower, Followers, Original, Queues, ScheduleStore, Subscribers, Update,
-    WorkerReport,
+    Exchange, FanOut, Follower, Followers, HandlingStatus, Original, Queues, ScheduleStore,
+    Subscribers, Update, WorkerReport,
 };
 use crate::time::{Timestamp, between};
 
@@ -158,6 +158,12 @@ impl DeliveryStore for MemoryDeliveries {
         let claimed = tables.rows.values().filter(|row| row.claim.is_some());
         let claimed = claimed.map(|row| tables.read(row, 0, now));
         Ok(claimed.filter(|row| row.worker.as_ref().is_none_or(|owner| owner == worker)).collect())
+    }
+
+    async fn message_status(&self, source: &str, id: &str) -> Result<HandlingStatus> {
+        let (mut state, now) = self.lock()?;
+        state.deliveries.expire(now);
+        Ok(state.message_status(source, id, now))
     }
 
     fn batches(&self) -> Option<&dyn BatchStore> {

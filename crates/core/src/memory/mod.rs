@@ -17,6 +17,7 @@ mod batch;
 mod claim;
 mod delivery;
 mod fetch;
+mod handling;
 mod inbox;
 mod lease;
 mod lines;

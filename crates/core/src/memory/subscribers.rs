@@ -181,7 +181,7 @@ impl DeliveryTables {
         self.expire(now);
     }
 
-    fn expire(&mut self, now: Timestamp) {
+    pub(super) fn expire(&mut self, now: Timestamp) {
         let kept_for = self.outcomes_kept_for.unwrap_or(EndedDelivery::KEPT_FOR);
         while let Some(first) = self
             .outcomes

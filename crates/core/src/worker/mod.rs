@@ -20,6 +20,7 @@ mod heartbeat;
 mod idle;
 mod in_process;
 mod members;
+mod message_status;
 mod poll;
 mod precedence;
 mod register;
@@ -52,6 +53,7 @@ pub use context::in_context;
 pub use handler::{Delivery, Handler, Outcome};
 pub use idle::has_work;
 pub use in_process::Completion;
+pub use message_status::message_status;
 pub use subscriber::Subscriber;
 pub use ticks::{run_now, run_tick};
 pub use upgrade::{remove_subscriber, remove_subscriber_with, subscribers};
@@ -68,7 +70,7 @@ use crate::relay::{
     Hold, Progress, Readiness, RelayCounters, RelaySettings, Report, Routes, Timings,
 };
 use crate::store::RelayId;
-pub use crate::store::delivery::GiveUp;
+pub use crate::store::delivery::{DeliveryStatus, GiveUp, HandlingState, HandlingStatus};
 use crate::time::Clock;
 
 /// Runs subscribers in this process. See [`crate::worker`].

@@ -8,7 +8,8 @@ const STORE: &str = "crates/stores/src/postgres/";
 /// Prefixes of string literals that are values rather than object names.
 const VALUES: [&str; 3] = ["'sendoff.barrier'", "'sendoff-barrier", "'sendoff-batch'"];
 /// SQL functions that take an object name as a string.
-const TAKE_NAMES: [&str; 4] = ["to_regclass(", "to_regnamespace(", "to_regrole(", "nextval("];
+const TAKE_NAMES: [&str; 5] =
+    ["to_regclass(", "to_regnamespace(", "to_regproc(", "to_regrole(", "nextval("];
 /// Driver calls that run SQL verbatim.
 const RUN: [&str; 12] = [
     ".batch_execute(",
@@ -58,8 +59,8 @@ fn every_sql_name_follows_the_configured_schema() {
                 let is_value = VALUES.iter().any(|value| line[at..].starts_with(value));
                 if !takes && !is_value {
                     violation(
-                        "in a string it is a name only within to_regclass(), to_regnamespace() or \
-                           nextval()",
+                        "in a string it is a name only within to_regclass(), to_regnamespace(), \
+                           to_regproc() or nextval()",
                     );
                 }
             }

@@ -105,6 +105,7 @@ pub(super) const MIGRATIONS: [(u32, &str); 15] = [
             include_str!("migrations/0015_roles.sql"),
             include_str!("migrations/0015_floors.sql"),
             include_str!("migrations/0015_wake.sql"),
+            include_str!("migrations/0015_message_status.sql"),
         ),
     ),
 ];
@@ -296,6 +297,7 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "outbox_lower_floors",
     "outbox_wake",
     "wake_on_send",
+    "outbox_message_status",
 ];
 
 pub(super) const TRIGGERS: &[&str] = &["outbox_record_keys", "zz_outbox_check"];

@@ -15,7 +15,8 @@ const DEFAULT: &str = "sendoff";
 /// PostgreSQL truncates names to 63 bytes, and the wake-up channel adds a 7-byte suffix.
 const BYTES_MAX: usize = 56;
 /// Functions whose string argument is an object name. All other strings are values.
-const NAME_FUNCTIONS: [&str; 4] = ["to_regclass(", "to_regnamespace(", "to_regrole(", "nextval("];
+const NAME_FUNCTIONS: [&str; 5] =
+    ["to_regclass(", "to_regnamespace(", "to_regproc(", "to_regrole(", "nextval("];
 
 /// The name of the outbox's schema, `sendoff` by default.
 ///
@@ -174,6 +175,7 @@ mod tests {
             ("CREATE SCHEMA sendoff;", "CREATE SCHEMA \"x\";"),
             ("to_regclass('sendoff.lane')", "to_regclass('\"x\".lane')"),
             ("to_regnamespace('sendoff')", "to_regnamespace('\"x\"')"),
+            ("to_regproc('sendoff.f')", "to_regproc('\"x\".f')"),
             ("nextval('sendoff.s')", "nextval('\"x\".s')"),
             ("k.source = 'sendoff.barrier'", "k.source = 'sendoff.barrier'"),
             ("'sendoff-barrier', sendoff_outbox", "'sendoff-barrier', sendoff_outbox"),

@@ -8,6 +8,7 @@ use sendoff_conformance::OutboxSubject;
 use sendoff_conformance::servers::MySql;
 use sendoff_core::backend::Options;
 use sendoff_core::store::{Grade, Place, SchemaState};
+use sendoff_core::worker::{HandlingState, message_status};
 use sendoff_core::{ErrorKind, Outbox};
 
 use super::database::{Database, open};
@@ -78,6 +79,8 @@ async fn an_owner_without_super_is_advised_of_the_option_and_can_use_it() {
     relay.send(&[keyed("1", "k"), keyed("2", "k")]).await;
     assert!(is_refused(&owner, "1").await);
     assert_eq!(relay.store.admin().find("1", None).await.unwrap()[0].place, Place::Ready);
+    let status = message_status(&relay.store, "shop", "1").await.unwrap();
+    assert_eq!(status.state, HandlingState::Waiting);
     relay.settle(&relay.row("1").await, PUBLISHED).await;
     assert_eq!(ids(&relay.fetch().await.rows), ["2"]);
 

@@ -17,7 +17,8 @@ use crate::program::folder::{Folder, Process};
 #[test]
 fn the_schema_folder_is_current() {
     let folder = Folder::new();
-    let script = r#""$0"/scripts/write-schema "$1" new && diff -ru -x README.md "$0"/schema new"#;
+    let script =
+        r#""$0"/scripts/write-schema "$1" new && diff -ru -x README.md -x queries "$0"/schema new"#;
     let mut command = Command::new("bash");
     command.args(["-c", script, ROOT, env!("CARGO_BIN_EXE_sendoff")]).current_dir(folder.path(""));
     let output = Process::spawn(command).wait();

@@ -116,6 +116,7 @@ fn a_role_that_changed_deliveries_in_0_1_5_needs_no_new_grants() {
     database.sql(&format!(
         "GRANT USAGE ON SCHEMA sendoff TO {role};
          GRANT UPDATE (attempts) ON sendoff.outbox_delivery TO {role};
+         GRANT EXECUTE ON FUNCTION sendoff.delivery_check_claim TO {role};
          INSERT INTO sendoff.item VALUES ('acme', 'k', '1', ''), ('$sendoff.subscribers', 'k', '1', '')"
     ));
     database.folder.run(&["migrate"]).ok();
@@ -123,6 +124,7 @@ fn a_role_that_changed_deliveries_in_0_1_5_needs_no_new_grants() {
     database.sql(&format!(
         "SET ROLE {role};
          UPDATE sendoff.outbox_delivery SET inherited_failures = 1, inherited_since = 1, overtaken = 1;
+         SELECT sendoff.outbox_message_status('order-1');
          SELECT sendoff.outbox_forget_subscriber(ARRAY['k'::bytea])"
     ));
     assert_eq!(database.sql("SELECT tenant FROM sendoff.item"), "acme\n");

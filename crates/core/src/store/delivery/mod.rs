@@ -12,6 +12,7 @@ mod command;
 mod exchange;
 mod followers;
 mod give_up;
+mod handling;
 mod history;
 mod lifecycle;
 mod line;
@@ -47,6 +48,7 @@ pub use exchange::{Change, Claims, Exchange, FanOut, Original, Queues, Release, 
 #[doc(hidden)]
 pub use followers::{Follower, Followers};
 pub use give_up::GiveUp;
+pub use handling::{DeliveryStatus, HandlingState, HandlingStatus};
 pub use history::{EndedDelivery, HistoryOf};
 pub(crate) use lifecycle::{Failure, Order, Quarantine, Transition};
 pub(crate) use line::Line;
@@ -71,7 +73,7 @@ pub(crate) use totals::Totals;
 pub use wrapped::announce;
 pub(crate) use wrapped::announced;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// The operations that relays, workers and operators need on deliveries.
 ///
@@ -160,6 +162,14 @@ pub trait DeliveryStore: MemberStore + SubscriberAdmin + fmt::Debug + 'static {
         let workers = self.snapshot(1).await?.workers.into_iter();
         let workers = workers.map(|(id, running)| (id, running.into_keys().collect()));
         Ok(Peers { workers: workers.collect(), relays: None })
+    }
+
+    /// Reads a message's state from one snapshot of the outbox, the deliveries and the outcomes.
+    ///
+    /// # Errors
+    /// Database errors. The default implementation always fails.
+    async fn message_status(&self, _source: &str, _id: &str) -> Result<HandlingStatus> {
+        Err(Error::invalid("reading a message's status", "this store does not support that"))
     }
 
     /// Completes when a relay may have made deliveries that no worker has claimed. Without this, workers only poll.

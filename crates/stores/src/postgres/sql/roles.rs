@@ -165,8 +165,8 @@ GRANT SELECT, INSERT, DELETE ON sendoff.inbox TO sendoff_consumer;
 GRANT INSERT ON sendoff.barrier_result TO sendoff_consumer;
 GRANT SELECT, INSERT, UPDATE, DELETE ON sendoff.inbox_claim, sendoff.inbox_quarantine
     TO sendoff_consumer;
-GRANT EXECUTE ON FUNCTION sendoff.inbox_admit, sendoff.inbox_prune, sendoff.delivery_begin, sendoff.delivery_check_claim
-    TO sendoff_consumer;
+GRANT EXECUTE ON FUNCTION sendoff.inbox_admit, sendoff.inbox_prune, sendoff.delivery_begin, sendoff.delivery_check_claim,
+    sendoff.outbox_message_status TO sendoff_consumer;
 ";
 
 /// Grants SELECT on every table and sequence except tenants' items.

@@ -15,6 +15,7 @@ mod history;
 mod location;
 mod locked;
 mod member;
+mod message_status;
 mod overtaken;
 mod queues;
 mod read;
@@ -36,8 +37,8 @@ use async_trait::async_trait;
 use sendoff_core::barrier::members::{ClaimCheck, Lifetimes};
 use sendoff_core::store::delivery::{
     BatchStore, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore,
-    Exchange, Followers, LocationQuery, Original, Peers, Queues, ScheduleStore, Subscribers,
-    Update, WorkerReport,
+    Exchange, Followers, HandlingStatus, LocationQuery, Original, Peers, Queues, ScheduleStore,
+    Subscribers, Update, WorkerReport,
 };
 use sendoff_core::{Error, ErrorKind, Result};
 
@@ -237,6 +238,12 @@ impl DeliveryStore for Deliveries {
 
     async fn peers(&self) -> Result<Peers> {
         self.query(Purpose::Work, workers::peers).await.map(workers::to_peers)
+    }
+
+    async fn message_status(&self, source: &str, id: &str) -> Result<HandlingStatus> {
+        let rows =
+            self.query(Purpose::Inspect, |sql| message_status::call(sql, source, id)).await?;
+        Ok(message_status::to_status(rows))
     }
 
     fn location_query(&self) -> Option<LocationQuery> {

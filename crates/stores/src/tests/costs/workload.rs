@@ -7,7 +7,7 @@ use sendoff_core::consumer::Step;
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::memory::{Act, MemoryPublisher, On};
 use sendoff_core::relay::RelaySettings;
-use sendoff_core::worker::Subscriber;
+use sendoff_core::worker::{Subscriber, message_status};
 use sendoff_core::{PublishError, Relay, Worker};
 use tokio::sync::{Barrier, Semaphore};
 use tokio::time::{sleep, timeout};
@@ -157,9 +157,13 @@ impl<'a> Workload<'a> {
         let (worker, gate, finished) = self.start_worker().await;
         for _ in 0..ROUNDS {
             let start = message("work.start", &self.pending.pop().unwrap());
-            self.stores.whole.admin().send_all(&[start]).await.unwrap();
+            self.stores.whole.admin().send_all(std::slice::from_ref(&start)).await.unwrap();
             gate.wait().await;
             finished.acquire().await.unwrap().forget();
+
+            for id in [start.id(), "never-sent"] {
+                message_status(&self.stores.whole, "shop", id).await.unwrap();
+            }
         }
         worker.stop().await;
     }
