@@ -11,6 +11,7 @@ type incoming struct {
 	Exclusive            bool
 	SQL                  string
 	Ready                bool
+	SilenceMaxMs         int64 `json:"silence_max_ms"`
 	Level, Message       string
 	Fields               map[string]json.RawMessage
 }
@@ -23,6 +24,7 @@ type outgoing struct {
 	Subscribers []registration  `json:"subscribers,omitzero"`
 	Pool        poolDescription `json:"pool,omitzero"`
 	Log         bool            `json:"log,omitempty"`
+	Heartbeat   bool            `json:"heartbeat,omitempty"`
 	Value       *string         `json:"value,omitempty"`
 	URL         string          `json:"url,omitempty"`
 	ID          *int64          `json:"id,omitempty"`

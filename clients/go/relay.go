@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -30,13 +31,14 @@ type relay struct {
 	progress  chan struct{}          // and tells of each.
 	drains    int64                  // Counts the lines `drain`.
 	process   *os.Process
+	silence   silence
 	lines     chan outgoing
 	hintedAt  atomic.Int64
 	aborts    sync.Map // The context.CancelFunc of each unanswered delivery, by its id.
 }
 
 // launch starts a relay. The function receive gets the lines that do not concern the process itself.
-func launch(ctx context.Context, p program, start outgoing, receive func(*relay, incoming)) (_ *relay, err error) {
+func launch(ctx context.Context, p program, start outgoing, logger *slog.Logger, receive func(*relay, incoming)) (_ *relay, err error) {
 	command := p.command(context.Background(), "worker")
 	command.Stderr = os.Stderr
 	if command.SysProcAttr, err = ownSession(); err != nil {
@@ -58,6 +60,10 @@ func launch(ctx context.Context, p program, start outgoing, receive func(*relay,
 		process: command.Process, lines: make(chan outgoing, queuedLinesMax)}
 	r.send(start)
 	go r.write(input)
+	go r.silence.watch(ctx, func() {
+		_ = r.process.Kill() // This comes first, because the logger may block.
+		logger.ErrorContext(ctx, "sendoff: the relay has stopped responding; replacing it", "event", "relay_frozen")
+	})
 	go func() {
 		reported := r.read(output, start.Subscribers, receive)
 		end(fmt.Errorf("the relay ended: %w", cmp.Or(reported, command.Wait(), errors.New("it was stopped"))))
@@ -69,7 +75,9 @@ func launch(ctx context.Context, p program, start outgoing, receive func(*relay,
 func (r *relay) read(output io.Reader, subscribers []registration, receive func(*relay, incoming)) (reported error) {
 	reader := bufio.NewReaderSize(output, 64<<10)
 	for {
+		r.silence.begin()
 		text, err := reader.ReadBytes('\n')
+		r.silence.end()
 		if err != nil {
 			return reported
 		}
@@ -85,6 +93,8 @@ func (r *relay) read(output io.Reader, subscribers []registration, receive func(
 			close(r.ready)
 		case "health":
 			r.isHealthy.Store(line.Ready)
+		case "heartbeat":
+			r.silence.maxMs.Store(line.SilenceMaxMs)
 		case "error":
 			reported = relayError(line.Error, subscribers)
 		case "drained":

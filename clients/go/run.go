@@ -45,7 +45,7 @@ func startRun[Tx any](ctx context.Context, w *Worker[Tx], p program, start outgo
 }
 
 func (r *run[Tx]) launch(ctx context.Context, p program) (*relay, error) {
-	launched, err := launch(ctx, p, r.start, r.receive)
+	launched, err := launch(ctx, p, r.start, r.worker.client.logger, r.receive)
 	if err == nil {
 		r.current.Store(launched)
 		r.worker.client.relays.Store(launched, nil)

@@ -34,3 +34,17 @@ const (
 	GiveUpPermanent = "permanent"
 	GiveUpOperator  = "operator"
 )
+
+// The values of MessageStatus.State and DeliveryStatus.State.
+const (
+	MessageQuarantined = "quarantined"
+	MessageRetrying    = "retrying"
+	MessageRunning     = "running"
+	MessageWaiting     = "waiting"
+	MessageDelayed     = "delayed"
+	MessageDiscarded   = "discarded"
+	MessageSkipped     = "skipped"
+	MessageSuperseded  = "superseded"
+	MessageHandled     = "handled"
+	MessageUnknown     = "unknown"
+)

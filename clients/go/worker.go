@@ -164,7 +164,7 @@ func (w *Worker[Tx]) newRun(ctx context.Context, failures chan error) (*run[Tx],
 		return nil, invalid("Concurrency must be positive, and below the pool's size")
 	}
 	start := outgoing{Type: "start", Concurrency: concurrency, Subscribers: []registration{},
-		Pool: w.client.describePool(), Log: w.client.config.Logger != nil}
+		Pool: w.client.describePool(), Log: w.client.config.Logger != nil, Heartbeat: true}
 	start.Pool.MustMatch = failures != nil // Only Drain collects failures.
 	for _, s := range w.subscriptions {
 		if err := s.options.checkIsolation(w.client.dialect); err != nil {

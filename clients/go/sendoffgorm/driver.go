@@ -105,8 +105,7 @@ func (s *session) Begin(ctx context.Context, isolation sql.IsolationLevel, openi
 	if err != nil {
 		return nil, "", err
 	}
-	// As in GORM's own transactions, a single write begins no further one.
-	db := s.db.Session(&gorm.Session{Context: ctx, SkipDefaultTransaction: true})
+	db := s.db.WithContext(ctx)
 	db.Statement.ConnPool = &handlerTx{tx, s}
 	return db, value, nil
 }

@@ -23,6 +23,10 @@ func (t *handlerTx) GetDBConn() (*sql.DB, error) { return t.session.db.DB() }
 
 // BeginTx ignores its options, because a savepoint cannot have any.
 func (t *handlerTx) BeginTx(ctx context.Context, _ *sql.TxOptions) (gorm.ConnPool, error) {
+	if isImplicitBegin() {
+		return t, gorm.ErrInvalidTransaction // GORM's own transactions answer so, and the write then joins them.
+	}
+
 	nested := &nestedTx{handlerTx: t, savepoint: fmt.Sprint("SAVEPOINT sendoff_nested_", t.session.begun.Add(1))}
 	_, err := t.ExecContext(ctx, nested.savepoint)
 	if err != nil {

@@ -6,7 +6,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -56,10 +55,10 @@ func TestAKilledRelayIsRestarted(t *testing.T) {
 }
 
 func killsRelay[Tx any](a *app[Tx]) {
-	wrapper := script(a.T, `echo $$ >"$0.pid"; `+shortLease+` exec "$SENDOFF_TEST_BINARY" "$@"`)
+	wrapper, pid := trackedRelay(a.T)
 	interrupted(a, sendoff.WorkerConfig{Binary: wrapper}, func() {
 		before := strings.Count(a.logged(), "starting the relay again")
-		is(a.T, syscall.Kill(must(strconv.Atoi(strings.TrimSpace(read(wrapper+".pid")))), syscall.SIGKILL), nil)
+		is(a.T, syscall.Kill(pid(), syscall.SIGKILL), nil)
 		equal(a.T, eventually(func() bool { return strings.Count(a.logged(), "starting the relay again") > before }), true)
 	})
 }

@@ -122,3 +122,16 @@ func TestAPanicOfTheLoggerOrTheTracerHarmsNothing(t *testing.T) {
 	a.settle()
 	equal(t, append(a.effects(), a.quarantined()...), []string{"m", "bad"})
 }
+
+func TestDrainWarnsOfAMisspeltTopic(t *testing.T) {
+	onlyInFull(t)
+	on(t, mainDrivers, misspells, misspells)
+}
+
+func misspells[Tx any](a *app[Tx]) {
+	must(a.client.SendInOwnTransaction(a.ctx, sendoff.Message{Topic: "jbos"}))
+
+	is(a.T, a.drain(a.recorder(sendoff.WorkerConfig{})), nil)
+	contains(a.T, a.logged(), "no subscriber")
+	contains(a.T, a.logged(), "jbos")
+}
