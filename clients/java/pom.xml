@@ -143,6 +143,13 @@
     </profile>
   </profiles>
   <build>
+    <resources>
+      <resource><directory>src/main/resources</directory></resource>
+      <resource>
+        <directory>../../schema/queries</directory><targetPath>sendoff/queries</targetPath>
+        <includes><include>*.mysql.sql</include></includes>
+      </resource>
+    </resources>
     <plugins>
       <plugin><artifactId>maven-compiler-plugin</artifactId><version>3.14.0</version></plugin>
       <plugin><artifactId>maven-surefire-plugin</artifactId><version>3.5.3</version></plugin>

@@ -7,6 +7,7 @@ import java.util.UUID;
 /** The input rules that all clients share. */
 final class Check {
     static final int BODY_BYTES_MAX = 16 << 20;
+    static final int NAME_BYTES_MAX = 255;
 
     private Check() {}
 
@@ -40,7 +41,7 @@ final class Check {
     }
 
     static String name(String what, Object value) {
-        String name = text(what, value, 255);
+        String name = text(what, value, NAME_BYTES_MAX);
         that(name.matches("\\P{Cc}+"), "the " + what + " is empty or has a control character");
         return name;
     }

@@ -14,6 +14,7 @@ import java.util.regex.Pattern;
 final class JdbcUrl {
     private static final Pattern DRIVER = Pattern.compile("(?:[\\w-]+:)*?(postgresql|mysql|mariadb)[:+]");
     private static final Pattern SERVER = Pattern.compile("[\\w:+-]+//(?:([\\w.-]+)|\\[([\\w:.]+)])(?::(\\d{1,5}))?/[^@?]*(?:\\?|$)");
+    private static final Pattern LAST_OPTIONS = Pattern.compile("(?s).*[?&]options=[^&]*");
     private final String text;
     private final String driver;
 
@@ -50,6 +51,17 @@ final class JdbcUrl {
         });
         if (verifiesByDefault() && !url.toString().matches("(?is).*[?&](sslMode|useSsl)=.*")) append(url, "sslMode", "verify-full");
         return driver.equals("mariadb") ? withSslMode(url.toString()) : url.toString();
+    }
+
+    /** Adds a PostgreSQL role to a result of {@link #forRelay}, and keeps its other options. */
+    static String withRole(String relayUrl, String role) {
+        String option = "-c role=" + role.replace("\\", "\\\\").replace(" ", "\\ ");
+        var url = new StringBuilder(relayUrl);
+
+        var options = LAST_OPTIONS.matcher(relayUrl);
+        if (options.lookingAt()) url.insert(options.end(), encode(" " + option));
+        else append(url, "options", option);
+        return url.toString();
     }
 
     /** Spells out the older TLS options of MariaDB's driver. To the relay, as to MySQL's driver, useSsl checks no certificate. */

@@ -1,6 +1,7 @@
 package sendoff;
 
 import static java.lang.System.Logger.Level.INFO;
+import static java.lang.System.Logger.Level.WARNING;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.TimeUnit.MINUTES;
 import static java.util.concurrent.TimeUnit.SECONDS;
@@ -8,6 +9,7 @@ import static java.util.concurrent.TimeUnit.SECONDS;
 import java.io.File;
 import java.io.IOException;
 import java.io.OutputStream;
+import java.util.Optional;
 
 /** Runs {@code sendoff migrate}. */
 final class Migration {
@@ -19,6 +21,23 @@ final class Migration {
     static boolean mayHaveStore(ProcessBuilder command) {
         return new File("sendoff.toml").exists() || command.environment().entrySet().stream()
             .anyMatch(variable -> variable.getKey().matches("SENDOFF_(STORE|CONFIG)") && !variable.getValue().isEmpty());
+    }
+
+    /** Migrates the pool's database as that role, or else as the login. */
+    static void runAs(Optional<String> role, String poolUrl, ProcessBuilder command) {
+        if (role.isPresent()) {
+            try {
+                command.environment().put("SENDOFF_STORE", JdbcUrl.withRole(poolUrl, role.get()));
+                run(command);
+                return;
+            } catch (SendoffException error) {
+                if (!error.getMessage().contains("unsupported startup parameter")) throw error;
+                Sendoff.LOG.log(WARNING, "the pooler refuses the pool's role " + role.get() + ", so the login migrates");
+            }
+        }
+
+        command.environment().put("SENDOFF_STORE", poolUrl);
+        run(command);
     }
 
     static void run(ProcessBuilder command) {

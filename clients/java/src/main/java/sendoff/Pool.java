@@ -9,6 +9,7 @@ import javax.sql.DataSource;
 
 /** Reads a data source's settings. It uses reflection, because no pool is a dependency. */
 record Pool(Object source) {
+    private static final String HIKARI = "com.zaxxer.hikari.HikariDataSource";
     private static final int WRAPPERS_MAX = 8;
     private static final int TRIES_MIN = 10;
     private static final int TRIES_MAX = 100;
@@ -57,13 +58,20 @@ record Pool(Object source) {
         return ownUrl().or(this::wrappedUrl);
     }
 
+    /** Returns the HikariCP pool if it may take a PostgreSQL role that its URL does not show. */
+    Optional<DataSource> withPostgresInitSql() {
+        return unwrap(HIKARI)
+            .filter(hikari -> hikari.get("getConnectionInitSql") != null && hikari.jdbcUrl().flatMap(JdbcUrl::isPostgres).orElse(false))
+            .map(hikari -> (DataSource) hikari.source);
+    }
+
     /** Looks behind any wrapper, except those that choose the login or the database for each connection. */
     private Optional<String> wrappedUrl() {
         String spring = "org.springframework.jdbc.datasource.";
         if (unwrap(spring + "UserCredentialsDataSourceAdapter", spring + "lookup.AbstractRoutingDataSource").isPresent()) {
             return Optional.empty();
         }
-        return unwrap("com.zaxxer.hikari.HikariDataSource", spring + "AbstractDriverBasedDataSource").flatMap(Pool::ownUrl);
+        return unwrap(HIKARI, spring + "AbstractDriverBasedDataSource").flatMap(Pool::ownUrl);
     }
 
     private Optional<Pool> unwrap(String... classNames) {

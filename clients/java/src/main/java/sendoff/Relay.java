@@ -30,6 +30,7 @@ final class Relay {
     private final BlockingQueue<String> lines = new LinkedBlockingQueue<>(LINES_MAX);
     private final Queue<CompletableFuture<SendoffException>> drains = new ConcurrentLinkedQueue<>();
     private final CompletableFuture<Boolean> stopWritten = new CompletableFuture<>();
+    private final Silence silence = new Silence();
     private volatile boolean isHealthy = true;
     private volatile long hintedAt = System.nanoTime();
 
@@ -83,14 +84,16 @@ final class Relay {
     SendoffException serve(Consumer<Object> deliver, LongConsumer abort, PoolRequests pool, Protocol protocol) {
         String reason = null;
         RUNNING.add(this);
-        try (var output = process.inputReader(UTF_8)) {
-            for (String text = output.readLine(); text != null; text = output.readLine()) {
+        try (var output = process.inputReader(UTF_8); silence) {
+            silence.watch(this::killFrozen);
+            for (String text = silence.readLine(output); text != null; text = silence.readLine(output)) {
                 Object line = parse(text);
                 switch (String.valueOf(Json.<Object>field(line, "type"))) {
                     case "deliver" -> deliver.accept(line);
                     case "abort" -> abort.accept(Json.number(line, "id"));
                     case "ready" -> ready.complete(true);
                     case "health" -> isHealthy = Json.field(line, "ready");
+                    case "heartbeat" -> silence.limitTo(Json.number(line, "silence_max_ms"));
                     case "probe" -> pool.probe(this, Json.field(line, "sql"));
                     case "credentials" -> pool.credentials(this);
                     case "log" -> Sendoff.LOG.forward(line);
@@ -111,6 +114,11 @@ final class Relay {
         closeInput();
         ended.complete(Binary.error("relay", reason == null ? "the relay closed its output" : reason));
         return ended.join();
+    }
+
+    private void killFrozen() {
+        kill(); // This comes first, because the logger may block.
+        Sendoff.LOG.log(System.Logger.Level.ERROR, "the relay has stopped responding; replacing it event=\"relay_frozen\"");
     }
 
     /** A killed relay can leave half a line. */

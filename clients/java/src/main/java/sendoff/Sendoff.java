@@ -132,6 +132,15 @@ public final class Sendoff {
         return write(db -> Outbox.cancel(db, Check.name("id", id), Check.name("source", messageSource)));
     }
 
+    /** Returns what has become of a message. It needs no worker and no transaction. */
+    public MessageStatus messageStatus(Object id) {
+        return messageStatus(id, source);
+    }
+
+    public MessageStatus messageStatus(Object id, String messageSource) {
+        return MessageStatusQuery.run(this, id, Check.name("source", messageSource));
+    }
+
     /** Returns whether the message is new. If so, do the work in the same transaction. Prefer {@link #handle}. */
     public boolean admit(String consumer, String messageSource, Object id) {
         transactions.requireRollbackOnException();

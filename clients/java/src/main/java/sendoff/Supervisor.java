@@ -44,7 +44,7 @@ final class Supervisor {
         protocol = Protocol.neededBy(worker.subscribers.values());
         var subscribers = worker.subscribers.values().stream().map(subscriber -> subscriber.options).toList();
         start = new HashMap<>(Map.of("type", "start", "protocol", protocol.version(), "concurrency", concurrency, "log", true,
-            "subscribers", subscribers));
+            "heartbeat", true, "subscribers", subscribers));
         turns = new Semaphore(concurrency, true);
     }
 

@@ -155,8 +155,8 @@ public final class Worker implements AutoCloseable {
         // A wrapper may connect otherwise than the pool behind it, so any configured store comes before that pool.
         boolean hasStore = pool().ownUrl().isPresent() ? !variables.getOrDefault("SENDOFF_STORE", "").isEmpty()
             : Migration.mayHaveStore(command);
-        if (poolUrl != null && !hasStore) command.environment().put("SENDOFF_STORE", poolUrl);
-        Migration.run(command);
+        if (poolUrl == null || hasStore) Migration.run(command);
+        else Migration.runAs(PoolRole.ifOwner(pool(), sendoff.schema), poolUrl, command);
     }
 
     /**

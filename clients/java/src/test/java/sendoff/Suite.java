@@ -127,6 +127,26 @@ abstract class Suite extends Fixture {
     }
 
     @Test
+    void aStatusNeedsNoWritableTransaction() throws Exception {
+        String id = sendoff.sendInOwnTransaction(Message.to("orders").id("é?'😀"));
+        var waiting = new MessageStatus("waiting", 0, null, List.of());
+        assertEquals(waiting, sendoff.messageStatus(id));
+
+        var readOnly = template(Propagation.REQUIRED);
+        readOnly.setReadOnly(true);
+        assertEquals(waiting, readOnly.execute(status -> sendoff.messageStatus(id)));
+        try (var connection = jdbc.getDataSource().getConnection()) {
+            assertEquals(waiting, Sendoff.on(connection, "other").messageStatus(id, "shop"));
+            assertEquals("unknown", Sendoff.on(connection, "other").messageStatus(id).state());
+        }
+
+        for (Object unused : List.of("", "x".repeat(256), "a\0", "\ud800", id + " ", -7L)) {
+            assertEquals(new MessageStatus("unknown", 0, null, List.of()), sendoff.messageStatus(unused));
+        }
+        refused("invalid", () -> sendoff.messageStatus(1.5));
+    }
+
+    @Test
     void writesNeedAWritableTransaction() {
         assertWritesAreRefused();
         template(Propagation.SUPPORTS).executeWithoutResult(status -> assertWritesAreRefused());

@@ -144,6 +144,36 @@ abstract class WorkerSuite extends Fixture {
     }
 
     @Test
+    void aStatusShowsEachSubscriber() throws Exception {
+        subscribe(WorkerSuite::bill);
+        worker.subscribe(name + "-mail", name, delivery -> {
+            throw SendoffException.reject("déclined");
+        });
+        commitAll(message(1));
+        worker.start();
+        await(() -> sendoff.messageStatus(1).subscribers().stream().map(DeliveryStatus::state).toList()
+            .equals(List.of("quarantined", "handled")));
+
+        MessageStatus status = sendoff.messageStatus(1);
+        assertTrue(status.error().contains("déclined"), status.error());
+        String expected = """
+            {"state": "quarantined", "attempts": 1, "error": "%2$s", "subscribers": [
+                {"subscriber": "%1$s-mail", "state": "quarantined", "attempts": 1, "error": "%2$s"},
+                {"subscriber": "%1$s", "state": "handled", "attempts": 1, "error": null}]}""".formatted(name, status.error());
+        assertEquals(VectorsTest.JSON.readTree(expected), VectorsTest.JSON.readTree(sendoff.toJson(status)));
+    }
+
+    @Test
+    @Tag("full")
+    void drainWarnsOfAMisspeltTopic() throws Exception {
+        subscribe(WorkerSuite::bill);
+        commitAll(Message.to("odrers"));
+
+        String log = warnings(worker::drain);
+        assertTrue(log.contains("odrers") && log.contains("no subscriber"), log);
+    }
+
+    @Test
     void drainThrowsAHandlersErrorAndRefusesAnOpenTransaction() {
         var thrown = new StackOverflowError();
         subscribe(delivery -> {
