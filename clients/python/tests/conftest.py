@@ -33,6 +33,8 @@ collect_ignore = (
         "test_forks.py",
         "test_restarts.py",
         "test_urls.py",
+        "test_tls.py",
+        "test_pytest_plugin.py",
         "test_like_a_request.py",
         "test_switchover.py",
     ]

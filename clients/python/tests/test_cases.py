@@ -284,7 +284,7 @@ def run_drain(run, worker):
 
 
 def watch_answers(monkeypatch, runs):
-    def watched(subscriber, line, send, server):
+    def watched(subscriber, line, send, *rest):
         run, ids = runs[subscriber.name], [message["id"] for message in line["messages"]]
 
         def answer(fields):
@@ -295,7 +295,7 @@ def watch_answers(monkeypatch, runs):
                 run.report(outcome)
             send(fields)
 
-        return real(subscriber, line, answer, server)
+        return real(subscriber, line, answer, *rest)
 
     real = relay.Delivery
     monkeypatch.setattr(relay, "Delivery", watched)

@@ -3,10 +3,12 @@
 import pkgutil
 import subprocess
 import sys
+from datetime import timedelta
 from importlib.resources import files
 
 import drivers
 import pytest
+from asgiref.sync import sync_to_async
 from django.core.handlers.base import BaseHandler
 from django.db import IntegrityError, connections, transaction
 from django.test import RequestFactory
@@ -97,6 +99,27 @@ def test_a_handlers_time_zone_and_language_reach_no_other(new_store):
     worker.drain()
     look()
     assert seen == [("America/Chicago", "en-us")] * 3
+
+
+def test_an_asynchronous_subscriber_runs_in_the_transaction(new_store):
+    store = new_store("sqlite").prepare()
+    connection = drivers.Django("django", "sqlite").connect(store.url)
+    worker = sendoff.django.Worker(connection.alias)
+
+    @sync_to_async
+    def write(n):
+        connections[store.url].cursor().execute("INSERT INTO effects VALUES (%s)", [n])
+
+    @worker.subscribe("s", "t", backoff_first=timedelta(milliseconds=1))
+    async def apply(_, message, context):
+        await write(context.attempt)
+        assert sendoff.Context.current().attempt > 1
+
+    sendoff.send_in_own_transaction(connection, "t")
+    with pytest.raises(AssertionError):
+        worker.drain()
+    with worker:
+        assert eventually(store.effects) == [2]
 
 
 def test_a_view_commits_other_atomic_databases_before_the_inbox(new_store, monkeypatch):

@@ -2,6 +2,8 @@
 
 from contextlib import suppress
 from datetime import timedelta
+from urllib.parse import urlsplit
+from uuid import uuid4
 
 import drivers
 import pytest
@@ -33,7 +35,7 @@ def record(driver):
     return lambda connection, message: add_effect(driver, connection, message.json())
 
 
-def test_it_runs_until_nothing_that_matches_is_due(driver, connection, idle, store, worker, record):
+def test_it_runs_until_nothing_that_matches_is_due(driver, connection, idle, store, worker, record, caplog):
     async def forward(connection, message):
         await resolve(driver.module.send(connection, "invoices", json=message.json() * 10))
 
@@ -44,7 +46,7 @@ def test_it_runs_until_nothing_that_matches_is_due(driver, connection, idle, sto
         driver.api.send(connection, "orders.placed", json=1)
         driver.api.send(connection, "orders.placed.eu", json=2)
         driver.api.send(connection, "invoices", json=3, delay=2 * HOUR)
-        driver.api.send_all(connection, [{"topic": topic} for topic in left])
+        driver.api.send_all(connection, [{"topic": topic, "source": topic} for topic in left])
     when = "now()" if driver.dialect == "postgres" else 1
     store.query(
         f"UPDATE {store.table('outbox')} SET quarantined_at = {when}, quarantine_reason = 'rejected' WHERE topic = 'orders.bad'"
@@ -53,6 +55,7 @@ def test_it_runs_until_nothing_that_matches_is_due(driver, connection, idle, sto
     assert (wait(worker.drain(idle)), store.effects()) == (5, [1, 10, 20])
     assert [wait(worker.drain(idle, advance=HOUR)) for _ in range(2)] == [0, 1]
     assert (store.effects(), [message.topic for message in sent(store.connection)]) == ([1, 3, 10, 20], left)
+    assert caplog.messages[-1].endswith("no subscriber takes their topics: 'invoicesX', 'orders'")
 
 
 @pytest.mark.parametrize("inside", [False, True], ids=["outside", "inside"])
@@ -153,6 +156,26 @@ def test_time_advances_from_one_due_time_to_the_next(driver, connection, idle, w
         )
         driver.api.send_all(connection, [{"topic": "step", "json": n, "delay": n * HOUR} for n in (6, 3, 1)])
     assert (wait(worker.drain(idle, advance=5 * HOUR)), seen) == (4, [1, 2, 3, 0])
+
+
+@pytest.mark.parametrize("driver", drivers.PLAIN[:2], ids=lambda driver: driver.name)
+def test_it_needs_no_privilege_on_outcomes(driver, connection, store, worker):
+    role = f"role_{uuid4().hex[:16]}"
+    store.query(f"CREATE ROLE {role}" if driver.dialect == "postgres" else f"CREATE USER {role}@'127.0.0.1'")
+    grantee = role if driver.dialect == "postgres" else f"{role}@'127.0.0.1'"
+    for table in ("outbox", "inbox"):
+        store.query(f"GRANT ALL ON {store.table(table)} TO {grantee}")
+    if driver.dialect == "postgres":
+        store.query(f"ALTER ROLE {role} LOGIN; GRANT USAGE ON SCHEMA sendoff TO {role}")
+
+    worker.subscribe("s", "t", lambda *_: None)
+    with driver.transaction(connection):
+        sendoff.send(connection, "t")
+
+    parts = urlsplit(store.url)
+    with drivers.plain_connection(parts._replace(netloc=f"{role}@{parts.hostname}:{parts.port}").geturl()) as limited:
+        assert worker.drain(limited) == 1
+    assert sent(store.connection) == []
 
 
 @pytest.mark.parametrize("driver", drivers.PLAIN[2:], ids=["sqlite3"])

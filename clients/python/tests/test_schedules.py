@@ -141,6 +141,10 @@ def test_mistakes_are_refused_by_name(connection, worker):
     with pytest.raises(sendoff.InvalidInput, match="every must be a timedelta"):
         worker.schedule("poll", every=5)
 
+    worker.schedule("leap", lambda *_: None, cron="0 0 30 2 *")
+    with pytest.raises(sendoff.SendoffError, match="never comes"):
+        worker.run_tick("leap", connection, at=MONDAY)
+
 
 @on_sqlite
 @pytest.mark.parametrize("feature", ["schedule", "latest", "wait", "continue_after_give_up"])

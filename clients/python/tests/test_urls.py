@@ -35,7 +35,7 @@ def check_handles_a_message(worker, store):
 def test_an_engines_connect_args_keep_their_tls():
     assert "sslmode=verify-full" in url("postgresql+psycopg2", sslmode="verify-full")
     assert "ssl=verify-full" in url("postgresql+asyncpg", ssl=True)
-    assert "ssl_check_hostname=True" in url("mysql+pymysql", ssl={"ca": "ca.pem"})
+    assert "ssl_mode=verify_identity" in url("mysql+pymysql", ssl={"ca": "ca.pem"})
     assert url("postgresql+pg8000", ssl_context=ssl.create_default_context()) is None
 
 
@@ -84,14 +84,14 @@ def test_the_address_may_be_in_an_option_file(new_store, tmp_path, name):
         ("pymysql", {"ssl_verify_cert": "required"}, "ssl_mode=verify_identity", None),
         ("pymysql", {"ssl_ca": "c"}, "ssl_mode=required", None),
         ("pymysql", {"ssl_ca": "c", "ssl_disabled": True}, "", None),
-        ("pymysql", {"ssl": {"ca": "c"}}, "ssl_ca=c", None),
+        ("pymysql", {"ssl": {"ca": "c"}}, "ssl_ca=c&ssl_mode=verify_identity", None),
         ("pymysql", {"ssl": {"verify_mode": True}}, "ssl_mode=verify_identity", None),
         ("pymysql", {"ssl": {"check_hostname": False}}, "ssl_mode=required", None),
         ("pymysql", {"ssl_key": "k", "ssl_key_password": "p"}, "ssl_mode=required", "ssl_key_password"),
         ("pymysql", {"unix_socket": "s", "ssl_verify_cert": True}, "unix_socket=s", "ssl_verify_cert"),
         ("mysql.connector", {"tls_versions": ["TLSv1.3"]}, "ssl_mode=required&tls_version=TLSv1.3", None),
         ("mysql.connector", {"tls_ciphersuites": ["a"]}, "ssl_mode=required", "tls_ciphersuites"),
-        ("MySQLdb", {"ssl_mode": "VERIFY_CA", "ssl": {"ca": "c"}}, "ssl_ca=c&ssl_mode=VERIFY_CA", None),
+        ("MySQLdb", {"ssl_mode": "VERIFY_IDENTITY", "ssl": {"ca": "c"}}, "ssl_ca=c&ssl_mode=verify_identity", None),
         ("psycopg", {"require_auth": "md5", "sslcrldir": "d"}, "require_auth=md5&sslcrldir=d", None),
         ("psycopg", {"ssl_min_protocol_version": "TLSv1.3"}, "ssl_min_protocol_version=TLSv1.3", None),
         ("psycopg", {"gssencmode": "require"}, "", "gssencmode"),

@@ -1,6 +1,6 @@
 """Send, admit and acknowledge messages in your own database transaction. `sendoff.aio` is the asyncio version."""
 
-from . import _inbox, _outbox, _schema, aio, barrier
+from . import _inbox, _outbox, _schema, _status, aio, barrier
 from ._drivers import Isolation, blocking
 from ._errors import BarrierRefused, InvalidDelivery, InvalidInput, NotInTransaction, Reject, RetryAfter, SendoffError
 from ._handler import handler
@@ -8,6 +8,7 @@ from ._message import Message
 from ._own_transaction import send_in_own_transaction
 from ._schema import schema
 from ._settings import configure
+from ._status import DeliveryStatus, MessageStatus
 from ._webhook import verify
 from ._worker.blocking import Worker
 from ._worker.context import Context
@@ -16,10 +17,12 @@ from ._worker.tick import Tick
 __all__ = [
     "BarrierRefused",
     "Context",
+    "DeliveryStatus",
     "InvalidDelivery",
     "InvalidInput",
     "Isolation",
     "Message",
+    "MessageStatus",
     "NotInTransaction",
     "Reject",
     "RetryAfter",
@@ -32,6 +35,7 @@ __all__ = [
     "cancel",
     "configure",
     "handler",
+    "message_status",
     "migrate",
     "schema",
     "send",
@@ -45,5 +49,6 @@ send = blocking(_outbox.send)
 send_all = blocking(_outbox.send_all)
 send_once = blocking(_outbox.send_once)
 cancel = blocking(_outbox.cancel)
+message_status = blocking(_status.message_status)
 admit = blocking(_inbox.admit)
 migrate = blocking(_schema.migrate)

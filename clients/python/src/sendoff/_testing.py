@@ -3,6 +3,7 @@
 import json
 from typing import Any
 
+from . import _progress
 from ._drivers import Database, database, decode
 from ._message import Message
 from ._schema import has_table
@@ -53,3 +54,5 @@ async def reset(connection: Any, /) -> None:
     for table in _MORE_TABLES[db.dialect] + _TABLES + _NEWER_TABLES:
         if table not in _NEWER_TABLES or await has_table(db, db.name(table)):
             await db.execute(f"DELETE FROM {db.name(table)}")
+
+    _progress.forget_all()

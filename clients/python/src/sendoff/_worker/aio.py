@@ -11,7 +11,7 @@ from .._message import Message
 from .._once import entering_async
 from . import wakeup
 from .base import STOP_TIMEOUT, BaseWorker
-from .drain import drain, using
+from .drain import drain
 from .handling import Resources
 from .signals import SIGNAL_CHECK_SECONDS, on_signal
 from .subscriber import Subscriber
@@ -93,17 +93,7 @@ class Worker(BaseWorker):
     async def _drain(
         self, connection: Any, advance: timedelta | None, attempt: int, tick: tuple[Subscriber, Message] | None = None
     ) -> int:
-        resources = Resources(using(connection), self._test_pool, self._hooks(), is_async=True)
-        return await drain(
-            connection,
-            resources,
-            self._subscribers,
-            advance,
-            attempt,
-            self._drained_store,
-            lambda url: asyncio.to_thread(self._run_tasks, url),
-            tick,
-        )
+        return await drain(connection, self._drain_setup(connection, is_async=True), advance, attempt, tick)
 
     async def __aenter__(self) -> "Self":
         await self.start()

@@ -14,6 +14,7 @@ from .._message import Message
 from .._settings import settings
 from . import binary as _binary
 from . import pools, urls
+from .drain import Setup, using
 from .drained_store import drained_store
 from .handling import Around, Hooks, Resources
 from .pool_link import PoolLink
@@ -229,6 +230,16 @@ class BaseWorker:
 
         pool = PoolLink(environment, self._pool_url, resources, runners[True])
         return Relay(program, pool, self._limits(environment).concurrency, self._subscribers, runners)
+
+    def _drain_setup(self, connection: Any, is_async: bool) -> Setup:
+        return Setup(
+            Resources(using(connection), self._test_pool, self._hooks(), is_async),
+            self._subscribers,
+            self._drained_store,
+            self._run_tasks,
+            has_target=bool(self.to or os.environ.get("SENDOFF_TO")),
+            progress=self._relay.progress if self._relay and self.running else None,
+        )
 
     async def _drained_store(self, db: Database) -> str:
         return await drained_store(db, [self._store(), await self._pool_url(calls_hooks=False)])

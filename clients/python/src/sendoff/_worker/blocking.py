@@ -16,7 +16,7 @@ from .._message import Message
 from .._once import entering
 from . import exits, forks, pools, wakeup
 from .base import STOP_TIMEOUT, BaseWorker
-from .drain import drain, using
+from .drain import drain
 from .handling import Resources
 from .handover import Handover
 from .signals import SIGNAL_CHECK_SECONDS, on_signal
@@ -96,6 +96,8 @@ class Worker(BaseWorker):
 
         `advance` lets that much time pass for delays and deadlines. Handlers see `attempt`, and if the last one
         fails, `on_give_up` runs. Returns the number of calls.
+
+        If the worker is started, it handles the committed messages. This call waits for that, and raises their error.
         """
         return self._drain(connection, advance, attempt)
 
@@ -109,12 +111,7 @@ class Worker(BaseWorker):
         self, connection: Any, advance: timedelta | None, attempt: int, tick: tuple[Subscriber, Message] | None = None
     ) -> int:
         check_synchronous(connection)
-        resources = Resources(using(connection), self._test_pool, self._hooks(), is_async=False)
-        return run(
-            drain(
-                connection, resources, self._subscribers, advance, attempt, self._drained_store, self._run_tasks, tick
-            )
-        )
+        return run(drain(connection, self._drain_setup(connection, is_async=False), advance, attempt, tick))
 
     def __enter__(self) -> "Self":
         self.start()

@@ -13,6 +13,7 @@ from typing import Any
 from . import forks
 
 GRACE_SECONDS = 10
+_WRITES_PER_SECOND = 100
 
 
 class Child:
@@ -28,6 +29,8 @@ class Child:
             forks.pipes.update((self.process.stdin, self.process.stdout))
         os.set_blocking(self.process.stdin.fileno(), False)
         self._writing = threading.Lock()
+        # What the pipe has not taken yet. These are answers, so the relay's own limits bound them.
+        self._unsent = bytearray()
         self._hinted_at = 0.0
 
     def lines(self) -> Iterator[dict[str, Any]]:
@@ -35,18 +38,44 @@ class Child:
         return map(json.loads, filter(lambda line: line.endswith(b"\n"), io.BufferedReader(self.process.stdout)))
 
     def send(self, fields: Mapping[str, object]) -> None:
-        """Does nothing if the relay is gone, and kills one that has stopped reading."""
+        """Does nothing if the relay is gone. It does not wait, because the caller may be an event loop."""
         if self.process.stdin.closed:
             return
+
         known = {name: value for name, value in fields.items() if value is not None}
-        rest = json.dumps(known, ensure_ascii=False).encode(errors="replace") + b"\n"
-        deadline = time.monotonic() + GRACE_SECONDS
-        with self._writing, suppress(OSError, ValueError):
-            while rest := rest[self.process.stdin.write(rest) or 0 :]:
-                if time.monotonic() > deadline:
-                    self.process.kill()
+        line = json.dumps(known, ensure_ascii=False).encode(errors="replace") + b"\n"
+        with self._writing:
+            is_flushing = bool(self._unsent)
+            self._unsent += line
+            if is_flushing:
+                return
+            self._write()
+            if not self._unsent:
+                return
+
+        try:
+            threading.Thread(target=self._flush, name="sendoff-flush", daemon=True).start()
+        except RuntimeError:
+            self._flush()
+
+    def _write(self) -> int:
+        try:
+            written = self.process.stdin.write(self._unsent) or 0
+        except (OSError, ValueError):
+            written = len(self._unsent)
+        del self._unsent[:written]
+        return written
+
+    def _flush(self) -> None:
+        """Kills a relay that has stopped reading."""
+        refusals = 0
+        while refusals < GRACE_SECONDS * _WRITES_PER_SECOND:
+            with self._writing:
+                refusals = 0 if self._write() else refusals + 1
+                if not self._unsent:
                     return
-                time.sleep(0.01)
+            time.sleep(1 / _WRITES_PER_SECOND)
+        self.process.kill()
 
     def hint(self) -> None:
         """Has the relay look for a message that is about to commit. It never waits."""
@@ -56,7 +85,8 @@ class Child:
             self._hinted_at = time.monotonic()
             # A pipe takes so short a line whole or not at all.
             with suppress(OSError, ValueError):
-                self.process.stdin.write(b'{"type":"sent"}\n')
+                if not self._unsent:
+                    self.process.stdin.write(b'{"type":"sent"}\n')
         finally:
             self._writing.release()
 
@@ -64,6 +94,9 @@ class Child:
         """Closes the relay's input, and returns its exit status."""
         # Without this line, the relay would count a crash against the running messages.
         self.send({"type": "stop"})
+        if self._unsent:
+            self._flush()
+
         with self._writing, forks.lock:
             self.process.stdin.close()
             forks.pipes.discard(self.process.stdin)

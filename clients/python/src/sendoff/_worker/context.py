@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from .. import _outcome, _spans
-from .._errors import InvalidInput
+from .._errors import InvalidInput, Reject, verdict
 from .._message import BATCH_HEADER, Message
 from .._sockets import Server
 
@@ -65,6 +65,17 @@ class Context:
 
 
 current: ContextVar[Context | None] = ContextVar("sendoff", default=None)
+
+
+def give_up_reason(context: Context, error: BaseException) -> str | None:
+    """Why a relay would quarantine the message after this error of its handler, if it would."""
+    if context.reason or context._has_committed:
+        return None
+
+    asked = verdict(error)
+    if isinstance(asked, Reject):
+        return "permanent"
+    return "attempts" if context.is_last_attempt and asked is None else None
 
 
 def start_span(context: Context, server: Server | None = None) -> _spans.Span:

@@ -5,7 +5,7 @@ import threading
 import time
 import traceback
 from base64 import b64decode
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager, suppress
 from types import FrameType
 from typing import Any
@@ -15,10 +15,11 @@ from .._errors import Reject, RetryAfter, SendoffError, verdict
 from .._log import log
 from .._message import Message
 from .._once import Attempt, Enter
+from .._progress import Progress, Send
 from .._sockets import Server
 from . import read_only
 from .checks import is_disconnected
-from .context import Context, start_span
+from .context import Context, give_up_reason, start_span
 from .detail import detail
 from .handling import Handling, Resources
 from .pools import ABANDONED_MAX, Limits
@@ -39,8 +40,9 @@ class Delivery(Attempt):
         self,
         subscriber: Subscriber,
         line: Mapping[str, Any],
-        send: Callable[[Mapping[str, object]], None],
+        send: Send,
         server: Server | None,
+        progress: Progress,
     ) -> None:
         self.subscriber = subscriber
         self.deadline = time.monotonic() + subscriber.timeout
@@ -62,6 +64,9 @@ class Delivery(Attempt):
         # The binary of 0.1.3 sends none.
         self.claims = [(one["seq"], one["claim"]) for one in line["messages"] if "claim" in one]
         self._send = send
+        self._progress = progress
+        self._calls = 0
+        self._error_after_commit: BaseException | None = None
         self._lock = threading.Lock()
         # The outcome that an error would have now.
         self._failure = "unavailable"
@@ -149,6 +154,11 @@ class Delivery(Attempt):
         with self._lock:
             self._check()
             self._failure = "failed"
+            self._calls += 1
+
+    def failed_after_commit(self, consumer: str, first: Message, error: BaseException) -> None:
+        super().failed_after_commit(consumer, first, error)
+        self._error_after_commit = error
 
     def _check(self) -> None:
         if self.abandoned:
@@ -227,7 +237,21 @@ class Delivery(Attempt):
             error = None
         self._end_spans(error)
         result = {"outcome": "applied"} if error is None else self._report(error, frames)
+        self._record_progress(error)
         self._send({"type": "result", "id": self._id, **result})
+
+    def _record_progress(self, error: BaseException | None) -> None:
+        # A hook, or a transaction of the handler's own, announces the same call again.
+        self._progress.delivered(self._messages, min(self._calls, len(self._messages)))
+
+        if self._error_after_commit is not None:
+            self._progress.failed(self._error_after_commit)
+        elif error is not None and self._failure != "unavailable" and not self._ends_member(error):
+            self._progress.failed(error)
+
+    def _ends_member(self, error: BaseException) -> bool:
+        is_aborted = self.cancelled.is_set() and not self.abandoned
+        return is_aborted or any(context.batch and give_up_reason(context, error) for context in self._contexts)
 
     def _end_spans(self, error: BaseException | None) -> None:
         for span in self._spans:

@@ -1,36 +1,55 @@
-"""Runs subscribers on a test's connection, without a relay."""
+"""Runs subscribers on a test's connection, after any started worker has done its part."""
 
-import json
+import asyncio
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import timedelta
-from typing import Any
+from typing import Any, TypeVar
 
 from .. import _values
-from .._drivers import Database, Isolation, database, resolve
-from .._errors import InvalidInput, Reject, RetryAfter, SendoffError, verdict
+from .._drivers import Database, Isolation, database
+from .._errors import InvalidInput, SendoffError, verdict
+from .._log import log
 from .._message import BATCH_HEADER, Message, command, new_id
 from .._once import Attempt, Enter
 from .._outbox import NOW, insert
+from .._progress import Progress
 from .._testing import outbox
 from .._values import MICROSECOND, RESERVED_PREFIX
-from . import membership
-from .context import Context, isolated, start_span
+from . import membership, records
+from .barrier_tasks import run_task
+from .context import Context, give_up_reason, isolated, start_span
 from .handling import Handling, Resources
 from .latest import superseded
 from .nesting import is_inside_transaction, savepoint
+from .records import Ending, Endings
 from .subscriber import Subscriber
 from .summary import summary
 
-FindStore = Callable[[Database], Awaitable[str]]
-# Applies barrier commands in the given store.
-RunTasks = Callable[[str], object]
+T = TypeVar("T")
 
 _ROUNDS_MAX = 1000
 _CALLS_MAX = 100_000
 _MEMBER_ATTEMPTS_MAX = 10
 _COPY_PREFIX = "_subscriber."
+_WAIT_SECONDS_MAX = 60
+
+
+@dataclass(frozen=True)
+class Setup:
+    """What a drain needs of its worker."""
+
+    resources: Resources
+    subscribers: Sequence[Subscriber]
+    find_store: Callable[[Database], Awaitable[str]]
+    # Applies barrier commands in the given store.
+    run_tasks: Callable[[str], None]
+    # Whether topics without a subscriber go to a broker or webhook.
+    has_target: bool
+    # None unless the worker is started.
+    progress: Progress | None
 
 
 def using(connection: Any) -> Enter:
@@ -41,29 +60,27 @@ def using(connection: Any) -> Enter:
 
 
 async def drain(
-    connection: Any,
-    resources: Resources,
-    subscribers: Sequence[Subscriber],
-    advance: timedelta | None,
-    attempt: int,
-    find_store: FindStore,
-    run_tasks: RunTasks,
-    tick: tuple[Subscriber, Message] | None = None,
+    connection: Any, setup: Setup, advance: timedelta | None, attempt: int, tick: tuple[Subscriber, Message] | None
 ) -> int:
     left = 0 if advance is None else _values.duration("advance", advance) // MICROSECOND
     if left < 0:
         raise InvalidInput("advance must not be negative")
-    state = _Drain(connection, resources, attempt, await is_inside_transaction(connection), find_store, run_tasks)
+
+    state = _Drain(connection, setup, attempt, await is_inside_transaction(connection))
     if tick:
+        await state.wait_for_worker()
         await state.run_tick(*tick)
+
     rounds = 0
     while rounds < _ROUNDS_MAX and state.calls <= _CALLS_MAX:
+        await state.wait_for_worker()
         # Before the round, or a message that comes due just after it would be in neither.
         step = left and await state.until_next_due(left)
-        if await state.round(subscribers):
+        if await state.round():
             rounds += 1
         elif not left:
-            return state.calls
+            state.warn_of_untaken_topics()
+            return state.calls + state.worker_calls
         else:
             # One due time after another, so that a deadline does not overtake an earlier delay.
             await state.advance(step)
@@ -72,24 +89,18 @@ async def drain(
 
 
 class _Drain(Attempt):
-    def __init__(
-        self,
-        connection: Any,
-        resources: Resources,
-        attempt: int,
-        is_nested: bool,
-        find_store: FindStore,
-        run_tasks: RunTasks,
-    ) -> None:
+    def __init__(self, connection: Any, setup: Setup, attempt: int, is_nested: bool) -> None:
         self.calls = 0
+        self.worker_calls = 0
         self._has_called = False
-        self._resources = resources
+        self._has_waited = False
+        self._setup = setup
         self._attempt = _values.count("attempt", attempt, 2**31 - 1)
         self._connection = connection
         self._is_nested = is_nested
         self._isolation: Isolation | None = None
-        self._find_store = find_store
-        self._run_tasks = run_tasks
+        self._ended: set[int] = set()
+        self._untaken_topics: set[str] = set()
         self._applied: set[int] = set()
 
     @asynccontextmanager
@@ -116,22 +127,87 @@ class _Drain(Attempt):
         async with self._begin(db):
             yield db
 
+    async def _block(self, call: Callable[..., T], *arguments: object) -> T:
+        return await asyncio.to_thread(call, *arguments) if self._setup.resources.is_async else call(*arguments)
+
+    async def wait_for_worker(self) -> None:
+        """Lets a started worker handle the committed messages. The rounds then find only what it cannot see."""
+        progress = self._setup.progress
+        # Inside a test's transaction, the rounds commit nothing for the worker, and their locks could block it.
+        if progress is None or (self._is_nested and self._has_waited):
+            return
+        self._has_waited = True
+
+        if self._is_nested:
+            db = await database(self._connection)
+            if db.dialect == "sqlite" and db.driver.in_transaction:
+                return await self._check_worker_is_done(db, progress)
+
+        holding = [subscriber for subscriber in self._setup.subscribers if subscriber.registration.get("wait_ms")]
+        deadline = time.monotonic() + _WAIT_SECONDS_MAX
+        idle_checks = 0
+        while (seconds := deadline - time.monotonic()) > 0 and await self._block(progress.wait, seconds):
+            self.worker_calls += progress.take()
+            # The relay's answer leaves out what the option `wait` holds. A test's snapshot may never see that end.
+            if self._is_nested or not holding:
+                return
+
+            async with self._step() as db:
+                idle_checks = 0 if await records.has_untried_deliveries(db, holding) else idle_checks + 1
+            # A held delivery can run between the answer and the query.
+            if idle_checks == 2:
+                return
+
+        raise SendoffError(
+            f"the started worker has not handled its messages within {_WAIT_SECONDS_MAX} s; "
+            "does it wait for a lock or a connection that the test holds?",
+            "busy",
+        )
+
+    async def _check_worker_is_done(self, db: Database, progress: Progress) -> None:
+        self.worker_calls += progress.take()
+        if await records.has_untried_deliveries(db, self._setup.subscribers):
+            raise SendoffError(
+                "on SQLite, the started worker cannot finish during the test's transaction; commit before drain",
+                "uncommitted",
+            )
+
     async def run_tick(self, subscriber: Subscriber, message: Message) -> None:
         is_last = subscriber.attempts_max is not None and self._attempt >= subscriber.attempts_max
         await self._call(subscriber, subscriber.name, Context(subscriber.name, message, self._attempt, is_last))
 
-    async def round(self, subscribers: Sequence[Subscriber]) -> bool:
+    async def round(self) -> bool:
         """Handles what is due, and returns whether anything happened."""
+        subscribers = self._setup.subscribers
         async with self._step() as db:
             due = await outbox(db, f"quarantined_at IS NULL AND (due_at IS NULL OR due_at <= {NOW[db.dialect]})")
+            endings = await records.already_admitted(db, subscribers) if due else {}
         progressed = await self._run_barrier_tasks(due)
-        waiting = {seq: one for seq, one in due.items() if not one.topic.startswith((RESERVED_PREFIX, _COPY_PREFIX))}
-        skipped = {subscriber: set(superseded(subscriber, waiting)) for subscriber in subscribers}
+
+        waiting = {seq: message for seq, message in due.items() if not _is_internal(message)}
+        for subscriber in subscribers:
+            if waiting and subscriber.registration.get("latest"):
+                async with self._step() as db:
+                    endings |= await superseded(db, subscriber, waiting, endings)
+
         for seq, message in waiting.items():
-            if matching := [subscriber for subscriber in subscribers if subscriber.matches(message.topic)]:
-                await self._handle(seq, message, [one for one in matching if seq not in skipped[one]])
+            matching = [subscriber for subscriber in subscribers if subscriber.matches(message.topic)]
+            if not matching:
+                self._untaken_topics.add(message.topic)
+            elif not self._is_stale(seq, message):
+                await self._handle(seq, message, matching, endings)
                 progressed = True
         return progressed
+
+    def _is_stale(self, seq: int, message: Message) -> bool:
+        """The snapshot of a test's transaction still shows the messages that a started worker has taken since."""
+        progress = self._setup.progress
+        return progress is not None and (seq in self._ended or progress.has_delivered(message))
+
+    def warn_of_untaken_topics(self) -> None:
+        if self._untaken_topics and not self._setup.has_target:
+            topics = ", ".join(map(repr, sorted(self._untaken_topics)))
+            log.warning("drain leaves messages in the outbox, because no subscriber takes their topics: %s", topics)
 
     async def until_next_due(self, microseconds_max: int) -> int:
         async with self._step() as db:
@@ -149,47 +225,59 @@ class _Drain(Attempt):
                     f"UPDATE {db.name(table)} SET {column} = {column} - {amount} WHERE {column} > {NOW[db.dialect]}"
                 )
 
-    async def _handle(self, seq: int, message: Message, subscribers: Sequence[Subscriber]) -> None:
-        batch = message.headers.get(BATCH_HEADER)
+    async def _handle(self, seq: int, message: Message, subscribers: Sequence[Subscriber], known: Endings) -> None:
+        batch = None
         is_cancelled = False
-        if batch:
+        if message.headers.get(BATCH_HEADER):
             async with self._step() as db:
-                if await membership.is_listed(db, batch, message.id):
-                    is_cancelled = await membership.is_cancelled(db, batch)
-                else:
-                    headers = {name: value for name, value in message.headers.items() if name != BATCH_HEADER}
-                    batch, message = None, replace(message, headers=headers)
-        errors = ["cancelled" if is_cancelled else None]
-        for subscriber in [] if is_cancelled else subscribers:
-            attempts_max = subscriber.attempts_max or (_MEMBER_ATTEMPTS_MAX if batch else None)
-            is_last = attempts_max is not None and self._attempt >= attempts_max
-            context = Context(subscriber.name, replace(message, due_at=None), self._attempt, is_last)
-            errors.append(await self._call(subscriber, subscriber.name, context))
-        async with self._step() as db:
-            await _delete(db, seq)
-            if batch:
-                await insert(db, command("report", batch, members=[message.id], error=next(filter(None, errors), None)))
+                batch = await membership.batch_of(db, message)
+                is_cancelled = batch is not None and await membership.is_cancelled(db, batch)
+        headers = {name: value for name, value in message.headers.items() if batch or name != BATCH_HEADER}
 
-    async def _call(self, subscriber: Subscriber, consumer: str, context: Context) -> str | None:
-        """Returns the error of a member that has failed for good, and raises any other."""
-        self._has_called, self._isolation, span = False, subscriber.isolation, start_span(context)
-        handling = Handling(self._resources, subscriber, consumer, [context], [span], self)
+        endings: dict[str, Ending] = {}
+        for subscriber in subscribers:
+            name = subscriber.name
+            if (seq, name) in known:
+                endings[name] = known[seq, name]
+            elif is_cancelled:
+                endings[name] = Ending("skipped", reason="cancelled")
+            else:
+                attempts_max = subscriber.attempts_max or (_MEMBER_ATTEMPTS_MAX if batch else None)
+                is_last = attempts_max is not None and self._attempt >= attempts_max
+                context = Context(name, replace(message, headers=dict(headers), due_at=None), self._attempt, is_last)
+                endings[name] = await self._call(subscriber, name, context)
+
+        async with self._step() as db:
+            await records.record_outcomes(db, seq, endings)
+            await records.delete_message(db, seq)
+            if batch:
+                error = next((ending.member_error for ending in endings.values() if ending.reason), None)
+                await insert(db, command("report", batch, members=[message.id], error=error))
+        self._ended.add(seq)
+
+    async def _call(self, subscriber: Subscriber, consumer: str, context: Context) -> Ending:
+        """Raises every error, except that of a member that has failed for good."""
+        self._has_called = False
+        self._isolation = subscriber.isolation
+        span = start_span(context)
+        handling = Handling(self._setup.resources, subscriber, consumer, [context], [span], self)
+
         try:
             with span.ending():
                 await isolated(handling.run())
         except Exception as raised:
-            error = verdict(raised) or raised
-            is_final = isinstance(error, Reject) or (context.is_last_attempt and not isinstance(error, RetryAfter))
-            if not is_final or handling.has_committed or context.reason:
+            reason = give_up_reason(context, raised)
+            if reason is None:
                 raise
-            reason = "permanent" if isinstance(error, Reject) else "attempts"
+
+            error = summary(verdict(raised) or raised)
             if subscriber.giving_up:
-                told = replace(context, reason=reason, error=summary(error), attempts=context.attempt, _result=None)
+                told = replace(context, reason=reason, error=error, attempts=context.attempt, _result=None)
                 await self._call(subscriber.giving_up, f"{consumer}:give-up:{new_id()}", told)
             if not context.batch:
                 raise
-            return f"{reason}: {summary(error)}"
-        return None
+            return Ending("discarded", context.attempt, reason, error)
+        return Ending("handled", context.attempt - 1)
 
     async def _run_barrier_tasks(self, due: dict[int, Message]) -> bool:
         tasks = {seq: message for seq, message in due.items() if message.topic.startswith(RESERVED_PREFIX)}
@@ -197,7 +285,7 @@ class _Drain(Attempt):
             return False
         if self._dialect == "postgres":
             async with self._step() as db:
-                return True in [await _run_task(db, seq, message) for seq, message in tasks.items()]
+                return True in [await run_task(db, seq, message) for seq, message in tasks.items()]
         if self._is_nested:
             raise SendoffError(
                 "on MySQL and SQLite, barriers need committed data; commit before drain, or use TransactionTestCase",
@@ -207,41 +295,12 @@ class _Drain(Attempt):
             raise SendoffError("barrier commands were not applied; see standard error", "relay")
         self._applied = set(tasks)
         async with self._step() as db:
-            store = await self._find_store(db)
-        await resolve(self._run_tasks(store))
+            store = await self._setup.find_store(db)
+        await self._block(self._setup.run_tasks, store)
         return True
 
 
-async def _delete(db: Database, seq: int) -> None:
-    await db.execute(f"DELETE FROM {db.name('outbox')} WHERE seq = {int(seq)}")
-
-
-async def _run_task(db: Database, seq: int, message: Message) -> bool:
-    """Does what PostgreSQL's relay does with an internal task. Returns whether the task is done."""
-
-    async def call(function: str, arguments: str, *values: object) -> Any:
-        [(result,)] = await db.query(f"SELECT {db.name(f'barrier_{function}')}({arguments})", *values)
-        return result
-
-    text, kind = "CAST(? AS text)", message.topic.removeprefix(RESERVED_PREFIX)
-    task = json.loads(message.body) if kind == "barrier" else {}
-    if kind in ("barrier.add", "barrier.nest", "barrier.abort", "barrier.report"):
-        batch = (message.key or "").removeprefix("barrier:")
-        await call("apply", f"{text}, {text}, {text}", message.topic, batch, message.body.decode())
-    elif task.get("act") == "ascend":
-        # The schema of 0.1.3 lacks the function.
-        if not await db.query(f"SELECT 1 WHERE to_regproc({text}) IS NOT NULL", db.name("barrier_ascend")):
-            return False
-        await call("ascend", f"{text}, {text}", task.get("tenant", ""), task["barrier"])
-    elif task.get("act") in ("deadline", "first_failure"):
-        names, epoch = (task.get("tenant", ""), task["barrier"], task["incarnation"], task["act"]), int(task["epoch"])
-        due = json.loads(await call("due", f"{text}, {text}, {text}, {epoch}, {text}", *names))
-        barrier = f"{int(due.get('no', 0))}, {epoch}"
-        if due.get("stands") and await call("close", f"{barrier}, {text}", task["act"]):
-            await call("give_up", f"{barrier}, '', {2**31 - 1}")
-            if not await call("closed", barrier):
-                return False
-    else:
-        return False
-    await _delete(db, seq)
-    return True
+def _is_internal(message: Message) -> bool:
+    # Release 0.1.3 stored deliveries as such copies.
+    is_copy = message.topic.startswith(_COPY_PREFIX) and message.source.startswith(_COPY_PREFIX)
+    return is_copy or message.topic.startswith(RESERVED_PREFIX)

@@ -1,11 +1,12 @@
 """Answers the relay's questions about the application's pool."""
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from contextlib import AsyncExitStack, suppress
 
 from .._drivers import Database, database, decode, resolve
 from .._log import log
+from .._progress import Send
 from .._settings import settings
 from . import urls
 from .checks import checking
@@ -13,8 +14,6 @@ from .handling import Resources
 from .session import Session
 from .tasks import Tasks
 from .threads import Threads
-
-Send = Callable[[Mapping[str, object]], None]
 
 # No delivery starts during these waits.
 _PROBE_SECONDS_MAX = 2

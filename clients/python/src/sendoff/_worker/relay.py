@@ -14,6 +14,7 @@ from weakref import WeakValueDictionary
 from .. import _hints
 from .._errors import SendoffError
 from .._log import log
+from .._progress import Progress
 from . import forks
 from .binary import Program
 from .call import Call
@@ -24,6 +25,7 @@ from .subscriber import Subscriber
 from .summary import until_quote
 from .tasks import Tasks
 from .threads import Threads
+from .watchdog import Watchdog
 
 # gunicorn kills a process that takes 30 s to boot.
 _START_SECONDS_MAX = 10
@@ -47,6 +49,7 @@ class Relay:
         subscribers: Sequence[Subscriber],
         runners: Runners,
     ) -> None:
+        self.progress = Progress()
         self._is_healthy = False
         self._program = program
         # By the id of their delivery, for as long as it is in use.
@@ -57,6 +60,7 @@ class Relay:
             "type": "start",
             "protocol": program.protocol,
             "concurrency": concurrency,
+            "heartbeat": True,
             "pool": pool.description,
             "subscribers": [subscriber.registration for subscriber in subscribers],
         }
@@ -112,6 +116,7 @@ class Relay:
         if self._child is not None:
             self._child.end()
             self._thread.join(GRACE_SECONDS)
+        self.progress.close()
         self._pool.close()
         atexit.unregister(self.stop)
 
@@ -145,15 +150,21 @@ class Relay:
                 return "the worker was stopped"
             child = self._child = Child([self._program.path, "worker"], self._pool.environment)
             child.send({**self._greeting, "log": log.is_configured})
+
         failure = None
+        watchdog = Watchdog(child.process.kill)
         _hints.listeners.add(child.hint)
         try:
             for line in child.lines():
-                failure = self._receive(child, line) or failure
+                with watchdog.receiving():
+                    if line.get("type") == "heartbeat":
+                        watchdog.expect(line["silence_max_ms"])
+                    failure = self._receive(child, line) or failure
                 # An idle worker must not keep its last message in memory.
                 del line
         finally:
             self._is_healthy = False
+            watchdog.close()
             _hints.listeners.discard(child.hint)
             status = child.end()
             child.close_output()
@@ -166,15 +177,22 @@ class Relay:
                 if "give_up" in line["messages"][0]:
                     subscriber = subscriber.giving_up or subscriber
                 send = child.send if self._program.protocol > 1 else partial(_send_without_values, child)
-                delivery = (Delivery if subscriber.transaction else Call)(subscriber, line, send, self._pool.server)
+                kind = Delivery if subscriber.transaction else Call
+                delivery = kind(subscriber, line, send, self._pool.server, self.progress)
                 self._signals[line["id"]] = delivery.cancelled
                 self._runners[subscriber.transaction].deliver(delivery)
             case "abort":
                 if signal := self._signals.get(line["id"]):
                     signal.set()
             case "ready":
+                # The binary of 0.1.3 would not answer a drain.
+                if self._program.protocol > 1:
+                    self.progress.relay_is_ready(child.send)
                 self._has_started = self._is_healthy = True
                 self._settled.set()
+            case "drained":
+                # If the relay has another outbox, it has warned of that, and the drain runs the handlers itself.
+                self.progress.drained()
             case "health":
                 self._is_healthy = line["ready"]
             case "probe":

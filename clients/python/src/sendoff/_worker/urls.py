@@ -15,7 +15,7 @@ from .._drivers import Dialect, package_names, resolve
 from .._errors import InvalidInput, SendoffError
 from .._log import warn_of_ignored
 from .._sockets import Server
-from . import django_options, mysql_options
+from . import django_options, mysql_options, mysql_tls
 
 _NAMES = {"database": "dbname", "db": "dbname", "passwd": "password", "ssl_context": "ssl"}
 
@@ -75,7 +75,7 @@ async def read_pool(pool: Any, calls_hooks: bool) -> str | None:
     if "asyncpg" in packages and getattr(pool, "_connect", None) in (None, import_module("asyncpg").connect):
         return await _of_asyncpg({"dsn": pool._connect_args[0], **pool._connect_kwargs}, calls_hooks)
     if "aiomysql" in packages:
-        return mysql(mysql_options.resolved("aiomysql", _named(pool._conn_kwargs)))
+        return mysql(_mysql_arguments("aiomysql", pool._conn_kwargs))
     return None
 
 
@@ -92,7 +92,7 @@ def of_django(connection: Any) -> str:
         driver = {"MySQLdb": "mysqldb", "mysql.connector": "mysqlconnector"}.get(
             connection.Database.__name__, "pymysql"
         )
-        return mysql(django_options.mysql(driver, _named(mysql_options.resolved(driver, given))))
+        return mysql(django_options.mysql(_mysql_arguments(driver, given)))
     if role := connection.settings_dict["OPTIONS"].get("assume_role"):
         escaped = role.replace("\\", "\\\\").replace(" ", "\\ ")
         given["options"] = f"{given.get('options', '')} -c role={escaped}"
@@ -122,7 +122,7 @@ async def _of_engine(engine: Any, calls_hooks: bool) -> str | None:
     if any(positional):
         return None
     if engine.dialect.name != "postgresql":
-        return mysql(mysql_options.resolved(engine.driver, _named(given)))
+        return mysql(_mysql_arguments(engine.driver, given))
     if engine.driver == "asyncpg":
         return await _of_asyncpg(given, calls_hooks)
     return _of_pg8000(_named(given)) if engine.driver == "pg8000" else _postgres(given)
@@ -134,22 +134,44 @@ async def _of_asyncpg(given: dict[str, Any], calls_hooks: bool) -> str:
     for name in ("host", "port"):
         if isinstance(given.get(name), list | tuple):
             given[name] = ",".join(map(str, given[name]))
-    # Unlike libpq, asyncpg reads `+` as a space.
-    return _postgres(_named(dict(parse_qsl(query))) | _named(given), base)
+
+    # Unlike libpq, asyncpg reads `+` as a space, and prefers the rest of the URL to its query.
+    parameters = _named(dict(parse_qsl(query)))
+    authority, _, database = base.partition("//")[2].partition("/")
+    login, _, address = authority.rpartition("@")
+    user, _, password = login.partition(":")
+    replaced = {*_named({"user": user, "password": password, "host": address, "port": address, "dbname": database})}
+    if (tls := given.get("ssl")) is not None:
+        replaced |= {"sslmode"} if isinstance(tls, str) else {"sslmode", "sslrootcert", "sslcrl"}
+
+    kept = {name: value for name, value in parameters.items() if name not in replaced}
+    return _postgres(kept | _named(given), base)
+
+
+def _mysql_arguments(driver: str, given: Mapping[str, Any]) -> dict[str, Any]:
+    return mysql_tls.converted(driver, _named(mysql_options.resolved(driver, _named(given))))
 
 
 def _of_pg8000(given: dict[str, Any]) -> str:
     if path := given.pop("unix_sock", None):
         given["host"], given["port"] = path.rsplit("/.s.PGSQL.", 1)
+    if given.get("ssl") is True and _version("pg8000") >= [1, 31]:
+        # Only earlier versions check the certificate.
+        given["ssl"] = "require"
+
     # It ignores libpq's variables, such as PGHOST.
     return _postgres({"host": "localhost", "port": 5432, "dbname": given["user"]} | given)
+
+
+def _version(package: str) -> list[int]:
+    return [int(number) for number in re.findall(r"\d+", import_module(package).__version__)]
 
 
 def _named(given: Mapping[str, Any]) -> dict[str, Any]:
     return {_NAMES.get(name, name): value for name, value in given.items() if value is not None and value != ""}
 
 
-def _parameters(given: Mapping[str, Any]) -> dict[str, Any]:
+def _parameters(given: Mapping[str, Any], min_version_name: str) -> dict[str, Any]:
     found = _named(given)
     if isinstance(found.get("tls_versions"), list | tuple):
         found["tls_version"] = ",".join(found.pop("tls_versions"))
@@ -157,6 +179,8 @@ def _parameters(given: Mapping[str, Any]) -> dict[str, Any]:
     tls = found.pop("ssl", None)
     if isinstance(tls, ssl.SSLContext) and tls.verify_mode == ssl.CERT_NONE:
         found["ssl"] = "require"
+        if tls.minimum_version in (ssl.TLSVersion.TLSv1_3, ssl.TLSVersion.MAXIMUM_SUPPORTED):
+            found[min_version_name] = "TLSv1.3"
     elif isinstance(tls, Mapping):
         found |= {f"ssl_{name}": value for name, value in tls.items()} | {"ssl": "require"}
         if tls.keys() & {"ca", "capath"}:
@@ -173,11 +197,11 @@ def _parameters(given: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _postgres(given: Mapping[str, Any], base: str = "postgres://") -> str:
-    return _with_query(base, _parameters(given))
+    return _with_query(base, _parameters(given, "ssl_min_protocol_version"))
 
 
 def mysql(given: Mapping[str, Any]) -> str:
-    found = _parameters(given)
+    found = _parameters(given, "tls_version")
     user, password, name = (quote(found.pop(part, ""), safe="") for part in ("user", "password", "dbname"))
     if not (user or password or found.keys() & {"host", "port"}):
         # The relay takes the address and the user from the option file.

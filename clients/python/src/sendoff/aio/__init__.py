@@ -5,6 +5,7 @@ from .._inbox import admit
 from .._outbox import cancel, send, send_all, send_once
 from .._own_transaction import async_send_in_own_transaction as send_in_own_transaction
 from .._schema import migrate
+from .._status import message_status
 from .._worker.aio import Worker
 from . import barrier
 
@@ -14,6 +15,7 @@ __all__ = [
     "barrier",
     "cancel",
     "handler",
+    "message_status",
     "migrate",
     "send",
     "send_all",

@@ -5,6 +5,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from datetime import datetime, timedelta
 from typing import Any
 
+from asgiref.sync import async_to_sync, iscoroutinefunction
 from django import VERSION
 from django.db import DEFAULT_DB_ALIAS, close_old_connections, connections, reset_queries
 from django.utils import timezone, translation
@@ -55,7 +56,8 @@ class Worker(blocking.Worker):
                     backend._subscribe_sendoff(self)
 
     def _adopt(self, handler: Handler) -> Handler:
-        checked = super()._adopt(handler)
+        # Django's asynchronous queries then come back to this thread, and so to its transaction.
+        checked = async_to_sync(handler) if iscoroutinefunction(handler) else super()._adopt(handler)
 
         def apply(*arguments: object) -> object:
             # An earlier handler may have activated others. They stay active for its `on_commit` callbacks.

@@ -1,0 +1,3 @@
+"""Asks for Sendoff's fixtures."""
+
+pytest_plugins = ["sendoff.pytest_plugin"]
