@@ -33,4 +33,8 @@ for (const dialect of ["postgres", "mysql", "sqlite"]) {
 }
 writeFileSync("dist/migrations.js", `exports.migrations = ${JSON.stringify(migrations, null, 2)};\n`);
 
+const messageStatus = {};
+for (const dialect of ["mysql", "sqlite"]) messageStatus[dialect] = readFileSync(`../../schema/queries/message-status.${dialect}.sql`, "utf8");
+writeFileSync("dist/queries.js", `exports.MESSAGE_STATUS = ${JSON.stringify(messageStatus, null, 2)};\n`);
+
 for (const name of ["LICENSE-APACHE", "LICENSE-MIT"]) copyFileSync(`../../${name}`, `dist/${name}`);

@@ -9,6 +9,7 @@ export { handler, type Handler, type HandlerOptions } from "./handler.js";
 export { admit } from "./inbox.js";
 export type { Logger } from "./log.js";
 export type { Message } from "./message.js";
+export { type DeliveryStatus, type MessageState, type MessageStatus, messageStatus } from "./message-status.js";
 export { cancel, send, sendAll, sendOnce } from "./outbox.js";
 export { sendInOwnTransaction } from "./own-transaction.js";
 export { migrate, schema } from "./schema.js";

@@ -14,10 +14,11 @@ const SELECTED: Record<Dialect, string> = {
   sqlite: "body, key, headers, CAST(due_at / 1000 AS TEXT) AS due",
 };
 
-/** Returns the messages in the order they were sent. */
-export function* readOutbox(dialect: Dialect, condition = "TRUE"): Operation<SentMessage[]> {
+/** Returns the messages by their seq, in the order they were sent. */
+export function* readOutbox(dialect: Dialect, condition = "TRUE"): Operation<Map<bigint, SentMessage>> {
   const from = `${qualified(dialect, "outbox")} WHERE ${condition} ORDER BY seq`;
-  return (yield* query(`SELECT id, source, topic, ${SELECTED[dialect]} FROM ${from}`)).map((row) => readMessage(dialect, row));
+  const rows = yield* query(`SELECT seq, id, source, topic, ${SELECTED[dialect]} FROM ${from}`);
+  return new Map(rows.map((row) => [BigInt(String(row["seq"])), readMessage(dialect, row)]));
 }
 
 export function* remove(dialect: Dialect, { id, source }: Pick<Delivery, "id" | "source">): Operation<void> {

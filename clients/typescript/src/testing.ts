@@ -9,6 +9,7 @@ import { parseSecrets, sign, webhookId } from "./signature.js";
 import { readOutbox, type SentMessage } from "./stored.js";
 import { checkOptions } from "./validate.js";
 import type { VerifyOptions } from "./webhook.js";
+import { forgetAllProgress } from "./worker/progress.js";
 
 export type { SentMessage };
 
@@ -26,7 +27,7 @@ export function sent<C extends Connection>(connection: C, filter: { topic?: stri
   return run(connection, function* (dialect) {
     checkOptions("the filter", filter, ["topic"]);
     const messages = yield* readOutbox(dialect);
-    return messages.filter(({ topic }) => !topic.startsWith("$sendoff.") && topic === (filter.topic ?? topic));
+    return [...messages.values()].filter(({ topic }) => !topic.startsWith("$sendoff.") && topic === (filter.topic ?? topic));
   });
 }
 
@@ -37,6 +38,8 @@ export function reset<C extends Connection>(connection: C): Returned<C, void> {
       const table = qualified(dialect, name);
       if (!NEWER_TABLES.includes(name) || (yield* hasTable(dialect, table))) yield* execute(`DELETE FROM ${table}`);
     }
+
+    forgetAllProgress();
   });
 }
 

@@ -6,7 +6,7 @@ import { invalid, InvalidInput } from "./errors.js";
 /** Text, or an integer that stands for its decimal digits. */
 export type Identifier = string | number | bigint;
 
-const NAME_BYTES_MAX = 255;
+export const NAME_BYTES_MAX = 255;
 
 export function checkSize(what: string, bytes: number, bytesMax: number): void {
   if (bytes > bytesMax) throw new InvalidInput("too_large", `${what} has ${bytes} bytes, the limit is ${bytesMax}`);

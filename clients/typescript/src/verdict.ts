@@ -28,3 +28,10 @@ function wrappedIn({ name, error, suppressed, errors, cause }: Record<string, un
   if (name === "SuppressedError") return [error, suppressed];
   return Array.isArray(errors) && errors.length > 0 ? errors : [cause];
 }
+
+/** Returns why a message is given up after this error, if it is. */
+export function giveUpReason(error: unknown, isLastAttempt: boolean): "permanent" | "attempts" | undefined {
+  const verdict = verdictOf(error);
+  if (verdict instanceof Reject) return "permanent";
+  return isLastAttempt && !verdict ? "attempts" : undefined;
+}

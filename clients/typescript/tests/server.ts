@@ -16,7 +16,8 @@ export interface Server extends Scratch {
   /** It has the server's socket. */
   folder: string;
   port: number;
-  restart(): Promise<void>;
+  /** The flags are added to the server's command line. */
+  restart(flags?: string[]): Promise<void>;
 }
 
 /** On PostgreSQL, the login `postgres` has a password. */
@@ -38,8 +39,8 @@ export async function startServer(dialect: "postgres" | "mysql"): Promise<Server
   const url = dialect === "postgres" ? `postgres://postgres:first@127.0.0.1:${port}/postgres` : `mysql://root@127.0.0.1:${port}/test`;
   let child: ChildProcess;
   let connection: Awaited<ReturnType<typeof connect>>;
-  async function start(): Promise<void> {
-    child = spawn(command[0], command.slice(1), { ...options, stdio: "ignore" });
+  async function start(flags: string[] = []): Promise<void> {
+    child = spawn(command[0], [...command.slice(1), ...flags], { ...options, stdio: "ignore" });
     await until("the server is up", () => connect(dialect, url).then((opened) => Boolean((connection = opened)), () => false));
   }
   /** Either signal ends all sessions. */
@@ -53,7 +54,7 @@ export async function startServer(dialect: "postgres" | "mysql"): Promise<Server
     folder,
     port,
     query: (sql) => connection.query(sql),
-    restart: () => stop().then(start),
+    restart: (flags) => stop().then(() => start(flags)),
     drop: () => stop().then(() => rmSync(folder, { recursive: true })),
   };
 }

@@ -3,10 +3,10 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import mysql from "mysql2/promise";
-import { barrier, type Connection, type Delivery, migrate, send, Worker } from "sendoff";
+import { barrier, type Connection, type Delivery, messageStatus, migrate, send, Worker } from "sendoff";
 import { drivers } from "./drivers.ts";
 import { count, isFull } from "./support.ts";
-import { orders, shop } from "./worker-support.ts";
+import { orders, recordingLogger, shop } from "./worker-support.ts";
 
 const more = isFull ? (await import("./more-drivers.ts")).drivers : [];
 const DEADLINE = { continueWith: "done", deadlineMs: 60_000, onDeadline: "continue" } as const;
@@ -14,9 +14,10 @@ const DEADLINE = { continueWith: "done", deadlineMs: 60_000, onDeadline: "contin
 for (const driver of [...drivers, ...more]) {
   describe(`${driver.name} on ${driver.dialect}`, () => {
     test("it runs until nothing is left, and throws a handler's error", async (t) => {
-      const { worker, record, send: sendNow, applied, db, outbox } = await shop(t, driver);
+      const { worker, client, record, send: sendNow, applied, db, outbox } = await shop(t, driver);
       let isBroken = true;
-      const draining = worker()
+      const { logger, lines } = recordingLogger();
+      const draining = worker({ logger })
         .subscribe("billing", "orders.*", record("billing", ({ id }, tx) => send(tx, { topic: "billed", id: `b-${id}` })))
         .subscribe("email", "billed", record("email", () => assert.ok(!isBroken, "broken")));
       await sendNow(...orders(0, 2), { topic: "unwanted" });
@@ -26,6 +27,11 @@ for (const driver of [...drivers, ...more]) {
       assert.equal(await draining.drain(), 2);
       assert.deepEqual([await applied("billing"), await applied("email")], [["m0", "m1"], ["b-m0", "b-m1"]]);
       assert.equal(await count(db, outbox), 1);
+      assert.deepEqual((await messageStatus(client.pool, "m0")).subscribers, [{ subscriber: "billing", state: "handled", attempts: 1, error: null }]);
+
+      // With a target, the topic is no mistake.
+      await worker({ logger, to: "stdout:" }).drain();
+      assert.deepEqual(lines, [{ level: "warn", message: 'drain leaves messages in the outbox, because no subscriber takes their topics: "unwanted"' }]);
     });
 
     test("time passes in order, so a delayed answer comes before its barrier's deadline", async (t) => {
@@ -73,6 +79,32 @@ test("mysql2's nestTables does not affect a drain", { skip: !isFull && "runs in 
     assert.equal(await new Worker(database).subscribe("s", "t", () => {}).drain(), 1);
   }
 });
+
+for (const driver of drivers.slice(0, 2)) {
+  test(`${driver.dialect}: a role that cannot record outcomes can drain`, { skip: !isFull && "runs in ./test full" }, async (t) => {
+    const { db, client, send: sendNow } = await shop(t, driver);
+    const isPostgres = driver.dialect === "postgres";
+    const url = new URL(db.url);
+    url.username = url.pathname.slice(1);
+    url.password = "secret";
+    const role = isPostgres ? url.username : `${url.username}@'127.0.0.1'`;
+
+    await db.query(`CREATE USER ${role} ${isPostgres ? "PASSWORD" : "IDENTIFIED BY"} 'secret'`);
+    const objects = isPostgres ? ["SCHEMA sendoff", "ALL FUNCTIONS IN SCHEMA sendoff", "sendoff.outbox", "sendoff.inbox"] : ["sendoff_outbox", "sendoff_inbox"];
+    for (const object of objects) await db.query(`GRANT ALL ON ${object} TO ${role}`);
+
+    const limited = await driver.open(url.href);
+    try {
+      await sendNow({ topic: "t", id: "m" });
+      assert.equal(await new Worker(limited.pool).subscribe("s", "t", () => {}).drain(), 1);
+      assert.equal((await messageStatus(client.pool, "m")).state, "unknown");
+    } finally {
+      await limited.close();
+      if (isPostgres) await db.query(`DROP OWNED BY ${role}`);
+      await db.query(`DROP USER ${role}`);
+    }
+  });
+}
 
 test("handlers that send in a loop are reported", async (t) => {
   const { worker, send: sendNow } = await shop(t, drivers[2]);

@@ -91,8 +91,9 @@ describe("on a server with a socket and passwords", { skip: !isFull && "runs in 
   });
 
   test("the start names the TLS settings that need store", async (t) => {
-    const pool = new pg.Pool({ connectionString: db.url, ssl: { minVersion: "TLSv1.3", key: "secret", rejectUnauthorized: true } });
-    await assert.rejects(start(t, pool, () => pool.end()), /pool's ssl\.minVersion, ssl\.key: .*option `store`/);
+    const ssl = { minVersion: "TLSv1.3", key: "secret", servername: "other.invalid", checkServerIdentity: () => new Error() } as const;
+    const pool = new pg.Pool({ connectionString: db.url, ssl });
+    await assert.rejects(start(t, pool, () => pool.end()), /pool's ssl\.key, ssl\.servername, ssl\.checkServerIdentity: .*option `store`/);
   });
 
   test("the relay reconnects after its file of certificates is deleted", async (t) => {

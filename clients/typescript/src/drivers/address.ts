@@ -20,7 +20,30 @@ export async function currentAddress(db: unknown): Promise<Address | undefined> 
   const { host, port, database } = address;
   const user: unknown = typeof address["user"] === "function" ? await address["user"]() : address["user"];
   const password: unknown = typeof address["password"] === "function" ? await address["password"]({ host, port, user, database }) : address["password"];
-  return { ...address, user, password };
+  return { ...address, user, password, ssl: resolveProfile(db, address["ssl"]) ?? defaultSsl(db) };
+}
+
+/** Reads `pg.defaults.ssl` from a client that never connects, since a pool does not show it. */
+function defaultSsl(db: unknown): unknown {
+  const owner = at(db, "session", "client") ?? at(db, "driver", "master") ?? moduleOf(db) ?? db;
+  try {
+    return new (Object(owner).Client)({}).connectionParameters.ssl;
+  } catch {
+    // The driver is not pg.
+    return undefined;
+  }
+}
+
+/** Returns the driver's module inside Knex or Sequelize. */
+function moduleOf(db: unknown): unknown {
+  return at(db, "client", "driver") ?? at(db, "connectionManager", "lib");
+}
+
+/** Knex and Sequelize keep only the name of a TLS profile of mysql2, such as `Amazon RDS`. */
+function resolveProfile(db: unknown, ssl: unknown): unknown {
+  if (typeof ssl !== "string" || !ssl) return ssl;
+  const { ConnectionConfig } = Object(moduleOf(db));
+  return ConnectionConfig?.getSSLProfile?.(ssl) ?? ssl;
 }
 
 async function afterHooks(db: unknown): Promise<Address | undefined> {
@@ -61,14 +84,22 @@ function addressOf(db: unknown): Address | undefined {
 }
 
 function postgresJs(options: Address = {}): Address | undefined {
-  const { path, user, pass, database, ssl, socket, connection, target_session_attrs, channel_binding } = options;
+  const { path, user, pass, database, ssl, socket, connection, target_session_attrs, channel_binding, require_auth } = options;
   // A URL names a socket by its folder and port.
   const [host, port] = path ? (/^(\/.*)\/\.s\.PGSQL\.(\d+)$/.exec(String(path))?.slice(1) ?? []) : [options["host"], options["port"]];
   if (!host) return undefined;
-  // Without a mode, the relay prefers TLS.
-  const tls = ssl === "require" ? "no-verify" : ssl !== "prefer" && ssl !== "allow" && ssl;
-  const libpq = { target_session_attrs, channel_binding };
+
+  const tls = postgresJsSsl(ssl);
+  const libpq = { target_session_attrs, channel_binding, require_auth };
   return { host: String(host), port: String(port), user, password: pass, database, ssl: tls, stream: socket, options: at(connection, "options"), libpq };
+}
+
+/** Returns the option as pg would have it. */
+function postgresJsSsl(ssl: unknown): unknown {
+  if (typeof ssl !== "string") return ssl;
+  if (ssl === "require") return { rejectUnauthorized: false };
+  // Without a mode, the relay prefers TLS. Postgres.js verifies in every other mode, even in pg's `no-verify`.
+  return !["", "disable", "allow", "prefer"].includes(ssl);
 }
 
 function sequelize({ host, port, username, password, database, replication, dialectOptions }: Address = {}): Address | undefined {

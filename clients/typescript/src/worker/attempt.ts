@@ -5,10 +5,11 @@ import { applyOnce, type Work } from "../apply.js";
 import type { Connection } from "../connection.js";
 import type { Driver } from "../drivers/driver.js";
 import { Reject, RetryAfter, SendoffError } from "../errors.js";
+import { BATCH_HEADER } from "../message.js";
 import { query, run } from "../operation.js";
 import { isReadOnlyError } from "../read-only.js";
 import { Supervisor } from "../supervisor.js";
-import { verdictOf } from "../verdict.js";
+import { giveUpReason, verdictOf } from "../verdict.js";
 import { handle, type Handling } from "./handle.js";
 import type { Batch, Result } from "./relay.js";
 import { type Subscriber, TRANSACTION_MS_MAX } from "./subscriber.js";
@@ -51,6 +52,7 @@ export class Attempt {
   #working: unknown;
   #hasCommitted = false;
   #hasMetReadOnly = false;
+  #isCancelled = false;
   /** What an error counts as. */
   #failure: Result["outcome"] = "failed";
 
@@ -58,12 +60,25 @@ export class Attempt {
     this.#resources = resources;
     this.subscriber = subscriber;
     this.batch = batch;
-    batch.onAbort = () => this.#abort.signalOnly(new SendoffError("cancelled", "the batch was cancelled"));
+    batch.onAbort = () => {
+      this.#isCancelled = true;
+      this.#abort.signalOnly(new SendoffError("cancelled", "the batch was cancelled"));
+    };
   }
 
   /** The relay gives the place of an overdue, exclusive assignment to another. */
   get countsAsTransaction(): boolean {
     return !(this.batch.isExclusive && this.#abort.reason);
+  }
+
+  /** Whether a test's drain throws the outcome's cause. A member's final failure belongs to its batch instead. */
+  failsDrain({ outcome, cause }: Outcome): boolean {
+    if (outcome === "unavailable") return false;
+    if (outcome === "applied" || this.batch.giveUp) return true;
+    if (this.#isCancelled) return false;
+
+    const { deliveries, attempts } = this.batch;
+    return !deliveries.some(({ headers }, index) => headers[BATCH_HEADER] && giveUpReason(cause, attempts[index]!.isLastAttempt));
   }
 
   /** Resolves once its transaction has ended. A handler without one may run on. */

@@ -1,39 +1,38 @@
-// Runs subscribers on what is in the outbox without a relay, for an application's tests.
+// Runs subscribers on a test's connection, after any started worker has done its part.
 
 import { randomUUID } from "node:crypto";
 import { applyOnce, type Work } from "../apply.js";
 import type { Connection } from "../connection.js";
-import type { Delivery } from "../delivery.js";
-import { without } from "../drivers/commits.js";
+import { type Delivery, withJson } from "../delivery.js";
 import { driverFor } from "../drivers/detect.js";
-import { type Dialect, type Driver, setIsolation, type Supervision } from "../drivers/driver.js";
-import { lend } from "../drivers/pooled.js";
-import { invalid, Reject, SendoffError } from "../errors.js";
+import type { Dialect, Driver } from "../drivers/driver.js";
+import { invalid, SendoffError } from "../errors.js";
+import type { Log } from "../log.js";
 import { BATCH_HEADER, buildCommand } from "../message.js";
-import { execute, type Operation, qualified, query, readText, run } from "../operation.js";
+import { type Operation, run } from "../operation.js";
 import { insert } from "../outbox.js";
-import { readOutbox, remove, type SentMessage } from "../stored.js";
+import { readOutbox, type SentMessage } from "../stored.js";
 import { Supervisor } from "../supervisor.js";
-import { verdictOf } from "../verdict.js";
+import { giveUpReason } from "../verdict.js";
+import { advance, NOW, untilNextDue } from "./clock.js";
 import type { GiveUp } from "./context.js";
 import { describe } from "./describe.js";
 import { handle } from "./handle.js";
-import { superseded } from "./latest.js";
-import { isBatchCancelled, isListed } from "./membership.js";
-import { givingUp, type Subscriber, takes } from "./subscriber.js";
+import { markSuperseded } from "./latest.js";
+import { batchOf, isBatchCancelled } from "./membership.js";
+import { withTransactions } from "./nesting.js";
+import type { Progress } from "./progress.js";
+import { deleteMessage, type Ending, endingKey, type Endings, Records } from "./records.js";
+import { counting, givingUp, type Subscriber, takes } from "./subscriber.js";
+import { runPostgresTask } from "./tasks.js";
 
 const ROUNDS_MAX = 1000;
 const CALLS_MAX = 100_000;
 const MEMBER_ATTEMPTS_MAX = 10;
+const WAIT_MS_MAX = 60_000;
+const CANCELLED: Ending = { outcome: "skipped", reason: "cancelled" };
 
-/** The database's clock, in the unit of `due_at`. */
-const NOW: Record<Dialect, string> = {
-  postgres: "clock_timestamp()",
-  mysql: "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))",
-  sqlite: "round((julianday('now') - 2440587.5) * 86400000) * 1000",
-};
-
-export interface Drain {
+export interface Setup {
   /** The worker's pool. */
   database: Connection;
   connection: Connection;
@@ -44,169 +43,226 @@ export interface Drain {
   tick: [Subscriber, Delivery] | undefined;
   /** Has the binary apply the barrier commands and deadlines of MySQL and SQLite. */
   runTasks(): Promise<void>;
+  /** Whether topics without a subscriber go to a broker or webhook. */
+  hasTarget: boolean;
+  log: Log;
+  /** Undefined unless the worker is started. */
+  progress: Progress | undefined;
 }
 
-/** Returns the number of handler calls. */
-export async function drain({ database, connection, subscribers, advanceMs, attempt, tick, runTasks }: Drain): Promise<number> {
-  const driver = driverFor(connection);
-  const isPool = Boolean(driver.transaction) && driver.inTransaction() !== true;
-  const isNested = !isPool && driver.inTransaction() !== false;
-  const transactions = isPool ? driver : withTransactions(connection, driver, isNested);
-  const perform = async <T>(start: (dialect: Dialect) => Operation<T>): Promise<T> => run(connection, start) as T | Promise<T>;
-  let calls = 0;
+export class Drain {
+  readonly #setup: Setup;
+  readonly #driver: Driver;
+  readonly #dialect: Dialect;
+  readonly #transactions: Driver;
+  /** Whether the connection is in the test's own transaction. */
+  readonly #isNested: boolean;
+  readonly #records: Records;
+  readonly #ended = new Set<bigint>();
+  readonly #untakenTopics = new Set<string>();
+  #calls = 0;
+  #workerCalls = 0;
+  #hasWaited = false;
 
-  /** Returns the error of a member that has failed for good, and throws any other. */
-  async function call(one: Subscriber, message: Delivery, giveUp?: GiveUp): Promise<string | undefined> {
-    const isMember = Boolean(message.headers[BATCH_HEADER]);
-    const isLastAttempt = attempt >= (one.options.attemptsMax ?? (isMember ? MEMBER_ATTEMPTS_MAX : Infinity));
-    const consumer = giveUp ? `${one.name}:give-up:${randomUUID()}` : one.name;
-    let hasCommitted = false;
-    try {
-      await handle({
-        subscriber: { ...one, work: (...given) => (calls++, one.work(...given)) },
-        driver,
-        // Sequelize's transactions run no queries.
-        pool: "afterCommit" in connection ? Reflect.get(connection, "sequelize") : connection,
-        contexts: new Map([[message, { signal: new AbortController().signal, attempt, isLastAttempt, ...giveUp }]]),
-        async transact(work: Work) {
-          // A savepoint has the level of the test's own transaction.
-          const supervisor = new Supervisor({ isolation: isNested ? undefined : one.isolation, log: one.log });
-          await applyOnce(transactions, { database, consumer, deliveries: [message], work }, supervisor);
-          hasCommitted = true;
-        },
-      });
-    } catch (error) {
-      const verdict = verdictOf(error);
-      const reason = verdict instanceof Reject ? "permanent" : isLastAttempt && !verdict && "attempts";
-      if (!reason || giveUp || hasCommitted) throw error;
-      const text = describe(error).error ?? null;
-      if (one.options.onGiveUp) await call(givingUp(one), message, { reason, error: text, attempts: attempt });
-      if (!isMember) throw error;
-      return `${reason}: ${text}`;
-    }
-    return undefined;
+  constructor(setup: Setup) {
+    const driver = driverFor(setup.connection);
+    const isPool = Boolean(driver.transaction) && driver.inTransaction() !== true;
+
+    this.#setup = setup;
+    this.#driver = driver;
+    this.#dialect = driver.dialect;
+    this.#isNested = !isPool && driver.inTransaction() !== false;
+    this.#transactions = isPool ? driver : withTransactions(setup.connection, driver, this.#isNested);
+    this.#records = new Records(driver.dialect);
   }
 
-  async function deliver(message: SentMessage, skipped: Map<Subscriber, Set<Delivery>>): Promise<boolean> {
-    const { topic } = message;
-    const taking = subscribers.filter((one) => takes(one, topic) && !/^(\$sendoff|_subscriber)\./.test(topic));
-    if (taking.length === 0) return false;
-    const named = message.headers[BATCH_HEADER];
-    if (named && !(await perform((dialect) => isListed(dialect, named, message.id)))) Reflect.deleteProperty(message.headers, BATCH_HEADER);
-    const [batch, errors] = [message.headers[BATCH_HEADER], [] as (string | undefined)[]];
-    const isCancelled = batch && (await perform((dialect) => isBatchCancelled(dialect, batch)));
-    if (isCancelled) errors.push("cancelled");
-    for (const one of isCancelled ? [] : taking) if (!skipped.get(one)?.has(message)) errors.push(await call(one, message));
-    if (batch) await perform((dialect) => insert(dialect, buildCommand("report", batch, { members: [message.id], error: errors.find(Boolean) })));
-    await perform((dialect) => remove(dialect, message));
+  /** Returns the number of handler calls. */
+  async run(): Promise<number> {
+    const { tick, advanceMs } = this.#setup;
+    if (tick) {
+      await this.#waitForWorker();
+      await this.#call(...tick);
+    }
+
+    let leftMs = advanceMs;
+    for (let rounds = 0; rounds < ROUNDS_MAX && this.#calls < CALLS_MAX; rounds++) {
+      await this.#waitForWorker();
+      // Before the round, or a message that comes due just after it would be in neither.
+      const stepMs = leftMs && Math.min(leftMs, await this.#perform(untilNextDue(this.#dialect)));
+      if (await this.#round()) continue;
+
+      if (leftMs === 0) {
+        this.#warnOfUntakenTopics();
+        return this.#calls + this.#workerCalls;
+      }
+
+      // One due time after another, so that a deadline does not overtake an earlier delay.
+      await this.#perform(advance(this.#dialect, stepMs));
+      leftMs -= stepMs;
+      rounds = 0;
+    }
+    throw new SendoffError("endless", `the outbox is not empty after ${this.#calls} calls; handlers may be sending in a loop`);
+  }
+
+  async #perform<T>(operation: Operation<T>): Promise<T> {
+    return run(this.#setup.connection, () => operation) as T | Promise<T>;
+  }
+
+  /** Lets a started worker handle the committed messages. The rounds then find only what it cannot see. */
+  async #waitForWorker(): Promise<void> {
+    const { progress, subscribers } = this.#setup;
+    // Inside a test's transaction, the rounds commit nothing for the worker, and their locks could block it.
+    if (!progress || (this.#isNested && this.#hasWaited)) return;
+    this.#hasWaited = true;
+    if (this.#isNested && this.#dialect === "sqlite") return this.#checkWorkerIsDone(progress);
+
+    const holding = subscribers.filter(({ options }) => options.waitMs);
+    const deadline = performance.now() + WAIT_MS_MAX;
+    let idleChecks = 0;
+    while (performance.now() < deadline && (await progress.wait(deadline - performance.now()))) {
+      this.#workerCalls += progress.take();
+      // The relay's answer leaves out what `waitMs` holds. A test's snapshot may never see that end.
+      if (this.#isNested || holding.length === 0) return;
+
+      idleChecks = (await this.#perform(this.#records.hasUntriedDeliveries(holding))) ? 0 : idleChecks + 1;
+      // A held delivery can run between the answer and the query.
+      if (idleChecks === 2) return;
+    }
+
+    const advice = "it may be waiting for waitMs, or for a lock or a connection that the test holds";
+    throw new SendoffError("busy", `the started worker has not handled its messages within ${WAIT_MS_MAX / 1000} s; ${advice}`);
+  }
+
+  async #checkWorkerIsDone(progress: Progress): Promise<void> {
+    this.#workerCalls += progress.take();
+    if (await this.#perform(this.#records.hasUntriedDeliveries(this.#setup.subscribers))) {
+      throw invalid("on SQLite, the started worker cannot finish during the test's transaction; commit before drain");
+    }
+  }
+
+  /** Handles what is due, and returns whether anything happened. */
+  async #round(): Promise<boolean> {
+    const { subscribers } = this.#setup;
+    const dialect = this.#dialect;
+    const due = await this.#perform(readOutbox(dialect, `quarantined_at IS NULL AND (due_at IS NULL OR due_at <= ${NOW[dialect]})`));
+    if (due.size === 0) return false;
+
+    let hasProgressed = await this.#runBarrierTasks([...due.values()].filter(isTask));
+
+    const waiting = [...due].filter(([, message]) => !isTask(message) && !isCopy(message));
+    const endings = await this.#perform(this.#records.alreadyAdmitted(subscribers));
+    for (const subscriber of subscribers) {
+      if (subscriber.options.latest) await this.#perform(markSuperseded(dialect, subscriber, waiting, endings));
+    }
+
+    for (const [seq, message] of waiting) {
+      const matching = subscribers.filter((subscriber) => takes(subscriber, message.topic));
+      if (matching.length === 0) {
+        this.#untakenTopics.add(message.topic);
+      } else if (!this.#isStale(seq, message)) {
+        await this.#handle(seq, message, matching, endings);
+        hasProgressed = true;
+      }
+    }
+    return hasProgressed;
+  }
+
+  /** The snapshot of a test's transaction still shows the messages that a started worker has taken since. */
+  #isStale(seq: bigint, message: Delivery): boolean {
+    const { progress } = this.#setup;
+    return progress !== undefined && (this.#ended.has(seq) || progress.hasDelivered(message));
+  }
+
+  #warnOfUntakenTopics(): void {
+    if (this.#untakenTopics.size === 0 || this.#setup.hasTarget) return;
+
+    const topics = [...this.#untakenTopics].toSorted().map((topic) => JSON.stringify(topic));
+    this.#setup.log("warn", `drain leaves messages in the outbox, because no subscriber takes their topics: ${topics.join(", ")}`);
+  }
+
+  async #runBarrierTasks(tasks: SentMessage[]): Promise<boolean> {
+    if (tasks.length === 0) return false;
+
+    if (this.#dialect === "postgres") {
+      let hasProgressed = false;
+      for (const task of tasks) hasProgressed = (await this.#perform(runPostgresTask(task))) || hasProgressed;
+      return hasProgressed;
+    }
+
+    if (this.#isNested) throw invalid("on MySQL and SQLite, barriers need committed data; drain outside a transaction");
+    await this.#setup.runTasks();
     return true;
   }
 
-  /** Returns whether anything happened. */
-  async function round(): Promise<boolean> {
-    const due = await perform((dialect) => readOutbox(dialect, `quarantined_at IS NULL AND (due_at IS NULL OR due_at <= ${NOW[dialect]})`));
-    const tasks = due.filter(({ topic }) => topic.startsWith("$sendoff."));
-    let isBusy = false;
-    if (driver.dialect === "postgres") {
-      for (const task of tasks) isBusy = (await perform(() => runTask(task))) || isBusy;
-    } else if (tasks.length > 0) {
-      if (isNested) throw invalid("on MySQL and SQLite, barriers need committed data; drain outside a transaction");
-      await runTasks();
-      isBusy = true;
+  async #handle(seq: bigint, message: Delivery, subscribers: Subscriber[], known: Endings): Promise<void> {
+    const dialect = this.#dialect;
+    const batch = await this.#perform(batchOf(dialect, message));
+    const isCancelled = batch !== undefined && (await this.#perform(isBatchCancelled(dialect, batch)));
+
+    const endings = new Map<string, Ending>();
+    for (const subscriber of subscribers) {
+      const ending = known.get(endingKey(seq, subscriber.name)) ?? (isCancelled ? CANCELLED : await this.#call(subscriber, asDelivered(message, batch)));
+      endings.set(subscriber.name, ending);
     }
-    const skipped = new Map(subscribers.map((one) => [one, superseded(one, due)]));
-    for (const message of due) isBusy = (await deliver(message, skipped)) || isBusy;
-    return isBusy;
-  }
 
-  if (tick) await call(...tick);
-  for (let rounds = 0, leftMs = advanceMs; rounds < ROUNDS_MAX && calls < CALLS_MAX; rounds++) {
-    // Before the round, or a message that comes due just after it would be in neither.
-    const stepMs = leftMs && Math.min(leftMs, await perform(untilNextDue));
-    if (await round()) continue;
-    if (leftMs === 0) return calls;
-    // One due time after another, so that a deadline does not overtake an earlier delay.
-    await perform((dialect) => advance(dialect, stepMs));
-    [leftMs, rounds] = [leftMs - stepMs, 0];
-  }
-  throw new SendoffError("endless", `the outbox is not empty after ${calls} calls; handlers may be sending in a loop`);
-}
-
-/** Makes transactions on a single connection, as savepoints if it is in the test's own. */
-function withTransactions(connection: Connection, driver: Driver, isNested: boolean): Driver {
-  if (driver.sync) return { ...driver, inTransaction: () => false };
-  const savepoint = "SAVEPOINT sendoff_drain";
-  const [begin, commit, rollback] = isNested ? [savepoint, `RELEASE ${savepoint}`, `ROLLBACK TO ${savepoint}`] : ["BEGIN", "COMMIT", "ROLLBACK"];
-  const control = async (sql: string): Promise<unknown> =>
-    driver.alwaysPrepares && driver.dialect === "mysql" ? undefined : driver.execute({ sql, values: [], returnsRows: false });
-  return {
-    ...driver,
-    async transaction<T>(work: (tx: object) => Promise<T>, supervision?: Supervision): Promise<T> {
-      if (driver.dialect === "mysql" && supervision?.isolation) await control(setIsolation(supervision.isolation));
-      await control(begin);
-      try {
-        const result = await deferringCommits(driver.dialect, connection, work);
-        await control(commit);
-        return result;
-      } catch (error) {
-        await control(rollback).catch(() => {});
-        throw error;
-      }
-    },
-  };
-}
-
-/** As in a worker, a handler's commit does not end a transaction of Knex, Sequelize, pg or mysql2. */
-function deferringCommits<T>(dialect: Dialect, connection: object, work: (tx: object) => Promise<T>): Promise<T> {
-  const isOrm = "isCompleted" in connection || "afterCommit" in connection;
-  if (isOrm && "commit" in connection) return without(connection, "commit", () => work(connection));
-  const isPlain = "escapeLiteral" in connection || ("beginTransaction" in connection && !("promise" in connection));
-  return work(isPlain ? lend(dialect, connection as never) : connection);
-}
-
-/** Returns milliseconds. */
-function* untilNextDue(dialect: Dialect): Operation<number> {
-  const [outbox, gap] = [qualified(dialect, "outbox"), `min(due_at) - ${NOW[dialect]}`];
-  const micros = dialect === "postgres" ? `(extract(epoch FROM ${gap}) * 1000000)::text` : `CAST(${gap} AS CHAR)`;
-  const [next] = yield* query(`SELECT ${micros} AS gap FROM ${outbox} WHERE due_at > ${NOW[dialect]}`);
-  return Math.max(1, Math.ceil(Number(readText(next?.["gap"] ?? null) ?? Infinity) / 1000));
-}
-
-/** Brings due times and deadlines forward. */
-function* advance(dialect: Dialect, ms: number): Operation<void> {
-  const amount = dialect === "postgres" ? `interval '${ms} milliseconds'` : `${ms}000`;
-  for (const [table, column] of [["outbox", "due_at"], ["barrier", "deadline_at"]] as const) {
-    yield* execute(`UPDATE ${qualified(dialect, table)} SET ${column} = ${column} - ${amount} WHERE ${column} > ${NOW[dialect]}`);
-  }
-}
-
-/** Does what PostgreSQL's relay does with an internal task. Returns false for an unknown one. */
-function* runTask(message: SentMessage): Operation<boolean> {
-  function* call(name: string, parameters: string, values: unknown[] = []): Operation<string | null> {
-    const sql = `SELECT ${qualified("postgres", name)}(${parameters})::text AS answer`;
-    return readText((yield* query(sql, values.map(String)))[0]?.["answer"] ?? null);
-  }
-  const { topic, key, body } = message;
-  const task = topic === "$sendoff.barrier" ? message.json<Record<string, string | number>>() : {};
-  const { tenant = "", barrier, incarnation, epoch, act } = task;
-  if (/^\$sendoff\.barrier\.(add|nest|report|abort)$/.test(topic)) {
-    yield* call("barrier_apply", "?::text, ?::text, ?::text", [topic, key?.slice("barrier:".length), body]);
-  } else if (act === "ascend") {
-    // The schema of 0.1.3 lacks the function.
-    const [found] = yield* query("SELECT 1 AS found WHERE to_regproc(?::text) IS NOT NULL", [qualified("postgres", "barrier_ascend")]);
-    if (!found) return false;
-    yield* call("barrier_ascend", "?::text, ?::text", [tenant, barrier]);
-  } else if (act === "deadline" || act === "first_failure") {
-    const answer = yield* call("barrier_due", "?::text, ?::text, ?::text, ?::text::int, ?::text", [tenant, barrier, incarnation, epoch, act]);
-    const { no, stands } = JSON.parse(answer ?? "{}") as { no?: number; stands?: string | null };
-    const which = `${Number(no)}, ${Number(epoch)}`;
-    if (stands && (yield* call("barrier_close", `${which}, '${act}'`)) === "true") {
-      yield* call("barrier_give_up", `${which}, '', 2147483647`);
-      yield* call("barrier_closed", which);
+    for (const [name, ending] of endings) await this.#perform(this.#records.recordOutcome(seq, name, ending));
+    if (batch) {
+      const failed = [...endings.values()].find(({ reason }) => reason);
+      const error = failed?.error ? `${failed.reason}: ${failed.error}` : failed?.reason;
+      await this.#perform(insert(dialect, buildCommand("report", batch, { members: [message.id], error })));
     }
-  } else {
-    return false;
+    await this.#perform(deleteMessage(dialect, seq));
+    this.#ended.add(seq);
   }
-  yield* remove("postgres", message);
-  return true;
+
+  /** Throws every error, except that of a member that has failed for good. */
+  async #call(subscriber: Subscriber, message: Delivery, giveUp?: GiveUp): Promise<Ending> {
+    const { database, connection, attempt } = this.#setup;
+    const isMember = Boolean(message.headers[BATCH_HEADER]);
+    const isLastAttempt = attempt >= (subscriber.options.attemptsMax ?? (isMember ? MEMBER_ATTEMPTS_MAX : Infinity));
+    const consumer = giveUp ? `${subscriber.name}:give-up:${randomUUID()}` : subscriber.name;
+
+    let hasCommitted = false;
+    const transact = async (work: Work): Promise<void> => {
+      // A savepoint has the level of the test's own transaction.
+      const supervisor = new Supervisor({ isolation: this.#isNested ? undefined : subscriber.isolation, log: subscriber.log });
+      await applyOnce(this.#transactions, { database, consumer, deliveries: [message], work }, supervisor);
+      hasCommitted = true;
+    };
+
+    try {
+      await handle({
+        subscriber: counting(subscriber, () => this.#calls++),
+        driver: this.#driver,
+        // Sequelize's transactions run no queries.
+        pool: "afterCommit" in connection ? Reflect.get(connection, "sequelize") : connection,
+        contexts: new Map([[message, { signal: new AbortController().signal, attempt, isLastAttempt, ...giveUp }]]),
+        transact,
+      });
+      return { outcome: "handled", failedAttempts: attempt - 1 };
+    } catch (thrown) {
+      const reason = giveUpReason(thrown, isLastAttempt);
+      if (!reason || giveUp || hasCommitted) throw thrown;
+
+      const error = describe(thrown).error ?? null;
+      if (subscriber.options.onGiveUp) await this.#call(givingUp(subscriber), message, { reason, error, attempts: attempt });
+      if (!isMember) throw thrown;
+      return { outcome: "discarded", failedAttempts: attempt, reason, error };
+    }
+  }
+}
+
+function isTask({ topic }: Delivery): boolean {
+  return topic.startsWith("$sendoff.");
+}
+
+/** Release 0.1.3 stored deliveries as such copies. */
+function isCopy({ topic, source }: Delivery): boolean {
+  return topic.startsWith("_subscriber.") && source.startsWith("_subscriber.");
+}
+
+/** As in a worker, each subscriber has its own copy, and only a member has the batch's header. */
+function asDelivered({ id, source, topic, key, headers, body }: Delivery, batch: string | undefined): Delivery {
+  const kept = Object.entries(headers).filter(([name]) => batch || name !== BATCH_HEADER);
+  return withJson({ id, source, topic, key, headers: Object.fromEntries(kept), body: Buffer.from(body) });
 }

@@ -14,12 +14,13 @@ import { Attempt, type Resources } from "./attempt.js";
 import { findBinary } from "./binary.js";
 import type { Around, AroundTransaction, AttemptContext, CallContext } from "./context.js";
 import { describe } from "./describe.js";
-import { type Drain, drain } from "./drain.js";
+import { Drain, type Setup } from "./drain.js";
 import type { Program } from "./program.js";
+import { Progress } from "./progress.js";
 import { type Batch, Relay, type Result } from "./relay.js";
 import { makeTick, type Schedule, scheduleFields, type Tick, type TickTimes } from "./schedule.js";
 import { explainMissingStore, poolUrl } from "./store.js";
-import { checkCount, givingUp, type Options, registration, type ScheduleOptions, type SubscribeOptions, type Subscriber, subscriber } from "./subscriber.js";
+import { checkCount, counting, givingUp, type Options, registration, type ScheduleOptions, type SubscribeOptions, type Subscriber, subscriber } from "./subscriber.js";
 import { runTasks } from "./tasks.js";
 import { Turns } from "./turns.js";
 
@@ -65,6 +66,8 @@ const RESTART_MS = { first: 250, max: 30_000 };
 /** From `start` to `stop`. */
 interface Run {
   stopping: AbortController;
+  progress: Progress;
+  started?: Promise<void>;
   relay?: Relay;
   ended?: Promise<unknown>;
 }
@@ -159,7 +162,14 @@ export class Worker<D extends Connection = Connection> {
   async start(): Promise<void> {
     if (this.#run) throw invalid("the worker has already been started");
     if (this.#subscribers.size === 0) throw invalid("the worker has no subscriber");
-    const run: Run = (this.#run = { stopping: new AbortController() });
+
+    const run: Run = { stopping: new AbortController(), progress: new Progress() };
+    this.#run = run;
+    run.started = this.#begin(run);
+    return run.started;
+  }
+
+  async #begin(run: Run): Promise<void> {
     try {
       const program = await this.#program();
       program.env["SENDOFF_POOL_URL"] = await this.#poolUrl();
@@ -169,6 +179,7 @@ export class Worker<D extends Connection = Connection> {
     } catch (error) {
       if (run.stopping.signal.aborted) return;
       this.#run = undefined;
+      run.progress.close();
       throw await explainMissingStore(error, this.#resources.database);
     }
   }
@@ -180,6 +191,7 @@ export class Worker<D extends Connection = Connection> {
     const run = this.#run;
     if (!run) return;
     run.stopping.abort();
+    run.progress.close();
     await run.relay?.stop(timeoutMs);
     await run.ended;
     const reason = new SendoffError("stopped", "the worker has stopped");
@@ -190,6 +202,8 @@ export class Worker<D extends Connection = Connection> {
   /**
    * For tests: runs the subscribers on the outbox until nothing is left, without a relay, and returns the number of calls.
    * The connection may be in a transaction. A handler's error is thrown, and its message stays.
+   *
+   * If the worker is started, it handles the committed messages. This call waits for that, and throws their first error.
    */
   async drain(connection: Connection = this.#resources.database, options: DrainOptions = {}): Promise<number> {
     checkOptions("the options", options, ["advanceMs", "attempt"]);
@@ -205,8 +219,11 @@ export class Worker<D extends Connection = Connection> {
     return this.#drain(options.connection ?? this.#resources.database, options, [one, tick]);
   }
 
-  #drain(connection: Connection, options: DrainOptions, tick?: Drain["tick"]): Promise<number> {
-    return drain({
+  async #drain(connection: Connection, options: DrainOptions, tick?: Setup["tick"]): Promise<number> {
+    // The application may not have waited for its start.
+    await this.#run?.started?.catch(() => {});
+
+    return new Drain({
       database: this.#resources.database,
       connection,
       tick,
@@ -214,7 +231,10 @@ export class Worker<D extends Connection = Connection> {
       advanceMs: checkCount("advanceMs", options.advanceMs ?? 0, 1e12, 0),
       attempt: checkCount("attempt", options.attempt ?? 1, 2 ** 31 - 1),
       runTasks: async () => runTasks(connection, await this.#program()),
-    });
+      hasTarget: Boolean(this.#options.to ?? process.env["SENDOFF_TO"]),
+      log: this.#log,
+      progress: this.#run?.progress,
+    }).run();
   }
 
   async #program(): Promise<Program> {
@@ -251,10 +271,11 @@ export class Worker<D extends Connection = Connection> {
 
   #launch(run: Run, program: Program): Relay {
     const relay: Relay = new Relay(program, [], {
-      deliver: (name, batch) => this.#deliver(relay, this.#subscribers.get(name)!, batch),
+      deliver: (name, batch) => this.#deliver(relay, run.progress, this.#subscribers.get(name)!, batch),
       probe: (sql) => this.#probe(sql),
       poolUrl: () => this.#poolUrl(),
       log: this.#log,
+      progress: run.progress,
     });
     const { dialect } = this.#resources.driver;
     relay.send({
@@ -262,6 +283,7 @@ export class Worker<D extends Connection = Connection> {
       protocol: relay.protocol,
       concurrency: this.#concurrency,
       pool: { dialect, schema: dialect === "postgres" ? settings.schema : undefined },
+      heartbeat: true,
       log: Boolean(this.#options.logger),
       subscribers: [...this.#subscribers.values()].map(registration),
     });
@@ -292,18 +314,25 @@ export class Worker<D extends Connection = Connection> {
     }
   }
 
-  async #deliver(relay: Relay, taker: Subscriber, batch: Batch): Promise<Result> {
-    const attempt = new Attempt(this.#resources, batch.giveUp ? givingUp(taker) : taker, batch);
+  async #deliver(relay: Relay, progress: Progress, taker: Subscriber, batch: Batch): Promise<Result> {
+    progress.delivered(batch.deliveries);
+    const counted = counting(batch.giveUp ? givingUp(taker) : taker, () => progress.called());
+    const attempt = new Attempt(this.#resources, counted, batch);
     const release = this.#admit(attempt);
     if (!release) return { outcome: attempt.subscriber.transaction ? "unavailable" : "postponed", error: "earlier handlers are still running" };
+
     const context = { subscriber: taker.name, message: batch.deliveries[0]! };
     const outcome = await attempt.run(() => {
       relay.send({ type: "overdue", id: batch.id });
-      void this.#report(new SendoffError("timeout", "the handler has timed out and is still running, so its key waits; pass on its signal"), context);
+      const error = new SendoffError("timeout", "the handler has timed out and is still running, so its key waits; pass on its signal");
+      progress.failed(error);
+      void this.#report(error, context);
     });
     release();
     if (!("cause" in outcome)) return outcome;
+
     const { cause, ...result } = outcome;
+    if (attempt.failsDrain(outcome)) progress.failed(cause);
     // A postponement is no failure. The messages of a failed batch come again, one at a time.
     if (result.after_ms === undefined && batch.deliveries.length === 1) void this.#report(cause, context);
     return result.outcome === "applied" ? result : { ...result, ...describe(cause, relay.protocol >= 2) };

@@ -1,19 +1,25 @@
 // The option `latest` in a drain. In a running worker, the relay applies it.
 
 import type { Delivery } from "../delivery.js";
-import { BATCH_HEADER } from "../message.js";
+import type { Dialect } from "../drivers/driver.js";
+import type { Operation } from "../operation.js";
+import { batchOf } from "./membership.js";
+import { endingKey, type Endings } from "./records.js";
 import { type Subscriber, takes } from "./subscriber.js";
 
-/** Returns the messages that the subscriber skips, because its next one of the same key has the same topic. */
-export function superseded(subscriber: Subscriber, messages: Delivery[]): Set<Delivery> {
-  const skipped = new Set<Delivery>();
-  if (!subscriber.options.latest) return skipped;
-  const lastOfKey = new Map<string, Delivery>();
-  for (const message of messages) {
-    if (message.key === null || !takes(subscriber, message.topic)) continue;
-    const last = lastOfKey.get(message.key);
-    if (last?.topic === message.topic && !last.headers[BATCH_HEADER] && !message.headers[BATCH_HEADER]) skipped.add(last);
-    lastOfKey.set(message.key, message);
+/** Adds an ending for each message that is directly followed, in its key, by one of the same topic. */
+export function* markSuperseded(dialect: Dialect, subscriber: Subscriber, waiting: [bigint, Delivery][], endings: Endings): Operation<void> {
+  const nextTopics = new Map<string, string>();
+  for (const [seq, message] of waiting.toReversed()) {
+    const { key, topic } = message;
+    if (key === null || !takes(subscriber, topic)) continue;
+
+    const nextTopic = nextTopics.get(key);
+    nextTopics.delete(key);
+    // Duplicates and members neither supersede nor are superseded.
+    if (endings.has(endingKey(seq, subscriber.name)) || (yield* batchOf(dialect, message))) continue;
+
+    nextTopics.set(key, topic);
+    if (nextTopic === topic) endings.set(endingKey(seq, subscriber.name), { outcome: "superseded" });
   }
-  return skipped;
 }

@@ -1,6 +1,8 @@
 // What a drain reads about a message's batch. A worker leaves this to its relay.
 
+import type { Delivery } from "../delivery.js";
 import type { Dialect, Row } from "../drivers/driver.js";
+import { BATCH_HEADER } from "../message.js";
 import { bindText, type Operation, qualified, query, readText } from "../operation.js";
 
 const DEPTH_MAX = 16;
@@ -9,9 +11,14 @@ function ofBarrier(dialect: Dialect, value: string): string {
   return `(SELECT ${value} FROM ${qualified(dialect, "barrier")} WHERE tenant = '' AND id = ? ORDER BY no DESC LIMIT 1)`;
 }
 
-export function* isListed(dialect: Dialect, batch: string, id: string): Operation<boolean> {
-  const sql = `SELECT 1 AS found FROM ${qualified(dialect, "barrier_member")} WHERE barrier = ${ofBarrier(dialect, "no")} AND name = ?`;
-  return (yield* query(sql, [bindText(dialect, batch), Buffer.from(id)])).length > 0;
+/** Returns the batch in the message's header, if it lists the message as a member that has not succeeded. */
+export function* batchOf(dialect: Dialect, { id, headers }: Delivery): Operation<string | undefined> {
+  const batch = headers[BATCH_HEADER];
+  if (!batch) return undefined;
+
+  const sql = `SELECT 1 AS found FROM ${qualified(dialect, "barrier_member")}
+    WHERE barrier = ${ofBarrier(dialect, "no")} AND name = ? AND ${dialect === "mysql" ? "state <> -1" : "ok IS NOT TRUE"}`;
+  return (yield* query(sql, [bindText(dialect, batch), Buffer.from(id)])).length > 0 ? batch : undefined;
 }
 
 /** Whether a batch or one of its ancestors is cancelled. */

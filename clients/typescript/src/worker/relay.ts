@@ -10,6 +10,8 @@ import type { Fields, Level, Log } from "../log.js";
 import { isCalledByHandler } from "./caller.js";
 import type { GiveUp } from "./context.js";
 import type { Binary, Program } from "./program.js";
+import type { Progress } from "./progress.js";
+import { Watchdog } from "./watchdog.js";
 
 export interface Result {
   outcome: "applied" | "failed" | "rejected" | "unavailable" | "disconnected" | "postponed" | "throttled";
@@ -40,6 +42,7 @@ export interface Application {
   probe(sql: string): Promise<string | undefined>;
   poolUrl(): Promise<string | undefined>;
   log: Log;
+  progress: Progress;
 }
 
 type Delivered = Omit<Delivery, "body" | "json"> & {
@@ -54,7 +57,9 @@ type Delivered = Omit<Delivery, "body" | "json"> & {
 type Line =
   | { type: "ready" }
   | { type: "health"; ready: boolean }
+  | { type: "heartbeat"; silence_max_ms: number }
   | { type: "probe"; sql: string }
+  | { type: "drained" }
   | { type: "credentials" }
   | { type: "log"; level: Level; message: string; fields: Fields }
   | { type: "error"; error: string }
@@ -94,18 +99,24 @@ export class Relay {
     // `ended` reports a broken pipe.
     child.stdin.on("error", () => {});
     child.on("error", (error) => (this.#error ??= error.message));
+
+    const watchdog = new Watchdog(() => this.#killFrozen(application));
     this.ended = new Promise((resolve) => {
       child.on("close", (code, signal) => {
+        watchdog.stop();
         this.isReady = false;
         running.delete(this);
         if (running.size === 0) process.off("exit", stopAtExit);
         resolve(code === 0 ? undefined : new SendoffError("relay", this.#error ?? `the relay ended with ${signal ?? `code ${code}`}`));
       });
     });
+
     this.ready = new Promise((resolve, reject) => {
       void this.ended.then((error) => reject(error ?? new SendoffError("relay", "the relay was stopped before it was ready")));
       readLines(child.stdout, (text) => {
         const line = parse(text);
+        watchdog.reset();
+        if (line?.type === "heartbeat") watchdog.watch(line.silence_max_ms);
         if (line?.type === "error") this.#error = line.error;
         if (line?.type === "ready") resolve();
         // The inner scope keeps an `enterWith` from changing the root.
@@ -115,12 +126,27 @@ export class Relay {
     this.ready.catch(() => {});
   }
 
+  #killFrozen(application: Application | undefined): void {
+    this.isReady = false;
+    this.#child.kill("SIGKILL");
+    // If the binary is a wrapper, its own child would keep the pipe open.
+    this.#child.stdout.destroy();
+    application?.log("error", "the relay has stopped responding; replacing it", { event: "relay_frozen" });
+  }
+
   async #serve(application: Application, line: Line | undefined): Promise<void> {
     switch (line?.type) {
       case "ready":
-      case "health":
-        this.isReady = line.type === "ready" || line.ready;
+        this.isReady = true;
+        // The binary of 0.1.3 would not answer.
+        if (this.protocol > 1) application.progress.relayIsReady(() => this.send({ type: "drain" }));
         return;
+      case "health":
+        this.isReady = line.ready;
+        return;
+      case "drained":
+        // If the relay has another outbox, it has warned of that, and the drain runs the handlers itself.
+        return application.progress.drained();
       case "deliver": {
         const batch = batchOf(line);
         this.#unanswered.set(line.id, batch);

@@ -2,17 +2,12 @@
 
 import { within } from "../abort.js";
 import type { Connection } from "../connection.js";
-import { type Address, currentAddress } from "../drivers/address.js";
+import { type Address, currentAddress, serverOf } from "../drivers/address.js";
 import type { Dialect } from "../drivers/driver.js";
 import { parsePgUrl } from "../drivers/pg-url.js";
 import { SendoffError } from "../errors.js";
 import { query, run } from "../operation.js";
-import { rootsFile } from "./roots.js";
-
-type Parameters = Record<string, unknown>;
-
-/** With any other, such as a client's key or a check of its own, the relay's TLS could be weaker. */
-const TLS_OPTIONS = ["ca", "rejectUnauthorized", "require", "verifyIdentity"];
+import { CLEARED, mysqlTls, type Parameters, postgresTls, untranslatable } from "./tls.js";
 
 const PASSWORD_MS = 10_000;
 
@@ -32,7 +27,7 @@ export async function explainMissingStore(error: unknown, database: Connection):
   if (!(error instanceof SendoffError) || !error.message.includes("option `store`")) return error;
 
   const address = await within(PASSWORD_MS, currentAddress(database)).catch(() => undefined);
-  const settings = untranslatable(address?.["ssl"]).map((name) => `ssl.${name}`);
+  const settings = untranslatable(address?.["ssl"], serverOf(database)?.host).map((name) => `ssl.${name}`);
   if (address?.["stream"]) settings.push("own streams");
   if (settings.length === 0) return error;
 
@@ -51,17 +46,11 @@ function postgresUrl(address: Address): string | undefined {
   // The relay reads a repeated host or port as a list.
   for (const name of ["host", "port"]) if (own.has(name)) delete added[name];
   // The driver ignores PGHOSTADDR, which would send the relay elsewhere.
-  const url = withQuery(parsed.url, added) + (process.env["PGHOSTADDR"] && !own.has("hostaddr") ? "&hostaddr=" : "");
-  const usual = { ...libpq, options: own.has("options") ? undefined : options };
-  if (own.get("uselibpqcompat") === "true" && own.has("sslmode")) return withQuery(url, usual);
-  const hasFiles = own.has("sslrootcert") || own.has("sslcert");
-  const asked = own.get("sslmode") ?? (hasFiles || own.get("ssl")) ?? ssl ?? process.env["PGSSLMODE"];
-  if (!asked || ["disable", "false", "0"].includes(asked as string)) return withQuery(url, usual);
-  const { ca, rejectUnauthorized = asked !== "no-verify" } = Object(asked);
-  if (untranslatable(asked).length > 0) return undefined;
-  if (!rejectUnauthorized || process.env["NODE_TLS_REJECT_UNAUTHORIZED"] === "0") return withQuery(url, { ...usual, sslmode: "require" });
-  const sslrootcert = own.get("sslrootcert") ?? rootsFile(ca);
-  return sslrootcert && withQuery(url, { ...usual, sslmode: "verify-full", sslrootcert });
+  if (process.env["PGHOSTADDR"] && !own.has("hostaddr")) added["hostaddr"] = CLEARED;
+  if (!own.has("options")) added["options"] = options;
+
+  const tls = postgresTls(ssl, own, connectionString ? parsed.fields.host : address["host"]);
+  return tls && withQuery(parsed.url, { ...added, ...libpq, ...tls });
 }
 
 /** The relay has other defaults, such as a socket, and would also read PGSERVICE. */
@@ -77,25 +66,28 @@ function mysqlUrl({ uri, host, port, user, password, database, socketPath, ssl }
   const [login, secret, name] = [[user, own.username], [password, own.password], [database, own.pathname.slice(1)]]
     .map(([given, escaped]) => (given ? encodeURIComponent(String(given)) : escaped));
   const server = String(host || own.hostname || "localhost").replace(/^[^[]*:.*/, "[$&]");
-  const { socketPath: ownSocket, ...others } = Object.fromEntries(own.searchParams);
+  const { socketPath: ownSocket, ssl: ownSsl, ...others } = Object.fromEntries(own.searchParams);
   const base = `mysql://${login}${secret && `:${secret}`}@${server}:${Number(port || own.port || 3306)}/${name}`;
-  const url = withQuery(base, { ...others, socket: socketPath || ownSocket });
-  if (!ssl) return url;
-  const { ca, rejectUnauthorized = true, verifyIdentity } = Object(ssl);
-  if (untranslatable(ssl).length > 0) return undefined;
-  if (!rejectUnauthorized) return withQuery(url, { "ssl-mode": "required" });
-  const roots = rootsFile(ca);
-  return roots && withQuery(url, { "ssl-mode": ca && !verifyIdentity ? "verify_ca" : "verify_identity", "ssl-ca": roots });
+
+  const tls = mysqlTls(ssl || jsonOrText(ownSsl), server);
+  if (!tls && ssl) return undefined;
+  // Without a translation, the relay follows the URL's own parameter or refuses it by name.
+  return withQuery(base, { ...others, socket: socketPath || ownSocket, ...(tls ?? { ssl: ownSsl }) });
 }
 
-/** pg makes `key` non-enumerable. */
-function untranslatable(ssl: unknown): string[] {
-  if (!ssl || typeof ssl !== "object") return [];
-  return Object.getOwnPropertyNames(ssl).filter((name) => !TLS_OPTIONS.includes(name) && Reflect.get(ssl, name));
+/** As mysql2 reads a parameter. */
+function jsonOrText(text = ""): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return text;
+  }
 }
 
 /** A later parameter replaces an earlier one. */
 function withQuery(url: string, parameters: Parameters): string {
-  const pairs = Object.entries(parameters).filter(([, value]) => value).map(([name, value]) => `${name}=${encodeURIComponent(String(value))}`);
+  const pairs = Object.entries(parameters)
+    .filter(([, value]) => value)
+    .map(([name, value]) => `${name}=${value === CLEARED ? "" : encodeURIComponent(String(value))}`);
   return pairs.length === 0 ? url : `${url.replace(/[?&]$/, "")}${/\?./.test(url) ? "&" : "?"}${pairs.join("&")}`;
 }

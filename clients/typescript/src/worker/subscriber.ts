@@ -153,6 +153,17 @@ export function givingUp(one: Subscriber): Subscriber {
   return { ...one, work: one.schedule ? onTicks(work) : work, transaction: true, timeoutMs: TIMEOUT_MS };
 }
 
+/** The same subscriber, which announces each call of its handler. */
+export function counting(counted: Subscriber, onCall: () => void): Subscriber {
+  return {
+    ...counted,
+    work(db, message, context) {
+      onCall();
+      return counted.work(db, message, context);
+    },
+  };
+}
+
 export function checkCount(what: string, value: number, max: number, min = 1): number {
   if (!Number.isInteger(value) || value < min || value > max) throw invalid(`${what} must be a whole number from ${min} to ${max}`);
   return value;
