@@ -147,7 +147,7 @@ def test_a_failing_callback_drops_no_other_of_its_batch(driver, store, worker, c
     subscribe(worker, "s", "t", apply, batch_max=3)
     wait(worker.start())
     assert drivers.deliver_together(worker, "s", {str(n): n for n in range(3)}) == "applied"
-    assert called == [2, 1] and "failed after its commit" in caplog.text and "ended as" not in caplog.text
+    assert called == [2, 1] and "failed after its commit" in caplog.text and "could not handle" not in caplog.text
 
 
 @among(drivers.PLAIN[0])

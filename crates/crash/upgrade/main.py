@@ -18,7 +18,7 @@ from fleet import Fleet
 from traffic import Traffic
 
 # The log lines of planned failures and their tracebacks would hide the others.
-PLANNED_FAILURE = re.compile("^ |^Traceback|planned|ended as failed")
+PLANNED_FAILURE = re.compile(r"^ |^Traceback|planned|ended as failed|could not handle .*\(failed\)")
 
 
 @dataclass

@@ -272,10 +272,11 @@ class Delivery(Attempt):
         outcome = "rejected" if isinstance(asked, Reject) else self._failure
         stack = "\n".join(f"{frame.f_code.co_filename}:{line} in {frame.f_code.co_name}" for frame, line in frames)
         first = self._messages[0]
+        others = f" and {len(self._messages) - 1} more" if len(self._messages) > 1 else ""
         log.write(
             logging.ERROR if outcome == "failed" else logging.WARNING,
-            "subscriber %s: a delivery that begins with message %r from %r ended as %s",
-            *(self.subscriber.name, first.id, first.source, outcome),
+            "subscriber %s could not handle message %r from %r%s (%s)",
+            *(self.subscriber.name, first.id, first.source, others, outcome),
             exc_info=error,
         )
         return {
