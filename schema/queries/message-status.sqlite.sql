@@ -2,7 +2,7 @@ SELECT subscriber, state, attempts, error FROM (
     SELECT records.*, row_number() OVER (PARTITION BY subscriber ORDER BY has_ended, seq DESC) AS recency FROM (
         SELECT '' AS subscriber, 0 AS has_ended, seq, 0 AS attempts, last_error AS error,
                CASE WHEN quarantined_at IS NOT NULL THEN 'quarantined'
-                    WHEN due_at > (CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000) THEN 'delayed'
+                    WHEN o.due_at > (CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000) THEN 'delayed'
                     ELSE 'waiting' END AS state
           FROM sendoff_outbox o
          WHERE seq = (SELECT seq FROM sendoff_message_key WHERE id = ? AND source = ?)

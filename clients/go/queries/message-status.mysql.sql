@@ -2,7 +2,7 @@ SELECT CONVERT(subscriber USING utf8mb4) AS subscriber, CONVERT(state USING utf8
     SELECT records.*, row_number() OVER (PARTITION BY subscriber ORDER BY has_ended, seq DESC) AS recency FROM (
         SELECT '' AS subscriber, 0 AS has_ended, seq, 0 AS attempts, last_error AS error,
                CASE WHEN quarantined_at IS NOT NULL THEN 'quarantined'
-                    WHEN due_at > TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) THEN 'delayed'
+                    WHEN o.due_at > TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) THEN 'delayed'
                     ELSE 'waiting' END AS state
           FROM sendoff_outbox o
          WHERE seq = coalesce((SELECT seq FROM sendoff_message_key WHERE id = ? AND source = ?),

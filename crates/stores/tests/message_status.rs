@@ -139,6 +139,17 @@ async fn a_message_is_followed_until_it_is_forgotten<S: Database>() {
 on_each_database!(a_message_is_followed_until_it_is_forgotten);
 
 #[tokio::test]
+async fn postgres_accepts_an_infinite_due_time() {
+    let (database, store) = migrated::<Postgres<Direct>>().await;
+
+    for (due_at, expected) in [("infinity", "delayed"), ("-infinity", "waiting")] {
+        let arguments = format!("source => 'shop', id => '{due_at}', due_at => '{due_at}'");
+        database.run(&format!("SELECT sendoff_send('orders', {arguments})")).await;
+        assert_eq!(summary(&store, due_at).await, expected);
+    }
+}
+
+#[tokio::test]
 async fn the_memory_store_agrees() {
     let memory = Arc::new(MemoryStore::new());
     let store = Store::new(memory.clone()).with_deliveries(memory.deliveries());

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::row::Stored;
 use super::state::State;
 use crate::store::delivery::{
-    DeliveryRow, DeliveryState, DeliveryStatus, EndedDelivery, HandlingState, HandlingStatus,
-    MessageNames,
+    DeliveryRow, DeliveryStatus, EndedDelivery, HandlingState, HandlingStatus, MessageNames, Stage,
+    Wait,
 };
 use crate::time::Timestamp;
 
@@ -48,11 +48,11 @@ fn of_message(row: &Stored, now: Timestamp) -> DeliveryStatus {
 }
 
 fn of_delivery(row: &DeliveryRow) -> DeliveryStatus {
-    let state = match row.state {
-        _ if row.claim.is_some() => HandlingState::Running,
-        DeliveryState::Waiting | DeliveryState::Parked => HandlingState::Waiting,
-        DeliveryState::Retrying => HandlingState::Retrying,
-        DeliveryState::Quarantined => HandlingState::Quarantined,
+    let state = match row.stage() {
+        Stage::Claimed => HandlingState::Running,
+        Stage::Queued(Wait::Handler | Wait::Window(_) | Wait::Parked) => HandlingState::Waiting,
+        Stage::Queued(Wait::Backoff(_) | Wait::Throttle(_)) => HandlingState::Retrying,
+        Stage::Quarantined => HandlingState::Quarantined,
     };
     let error = row.failures.first().map(|last| last.error.clone());
     DeliveryStatus { subscriber: row.subscriber.clone(), state, attempts: row.attempts, error }

@@ -34,6 +34,7 @@ pub enum HandlingState {
 
 impl HandlingState {
     /// Every state, in order.
+    #[doc(hidden)]
     pub const ALL: &[Self] = &[
         Self::Quarantined,
         Self::Retrying,
@@ -65,6 +66,7 @@ impl HandlingState {
     }
 
     /// Returns [`Self::Unknown`] for any other name.
+    #[doc(hidden)]
     #[must_use]
     pub fn parse(name: &str) -> Self {
         Self::ALL.iter().copied().find(|state| state.as_str() == name).unwrap_or_default()
@@ -107,6 +109,7 @@ pub struct HandlingStatus {
 
 impl HandlingStatus {
     /// Takes rows in the order of their states. A row without a subscriber stands for the outbox.
+    #[doc(hidden)]
     #[must_use]
     pub fn of(mut rows: Vec<DeliveryStatus>) -> Self {
         let first = rows.first().cloned().unwrap_or_default();

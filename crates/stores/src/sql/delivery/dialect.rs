@@ -169,6 +169,16 @@ impl Sql {
         }
     }
 
+    /// The due time of the message `o`, in microseconds. On PostgreSQL a sender may have made it infinite.
+    pub(super) fn due_time(&self) -> String {
+        if self.dialect != Dialect::Postgres {
+            return self.time("o.due_at");
+        }
+
+        let finite = self.time("least(greatest(o.due_at, 'epoch'), '9999-12-01 00:00+00')");
+        format!("CASE WHEN o.due_at IS NOT NULL THEN {finite} END")
+    }
+
     pub(super) fn greatest(&self) -> &'static str {
         if self.dialect == Dialect::Sqlite { "max" } else { "greatest" }
     }

@@ -144,7 +144,7 @@ fn undelivered(sql: &Sql, seqs: &[i64]) -> String {
     format!(
         "SELECT o.seq, o.source, o.id, {headers}, {} - {now}, {now} - {}, o.quarantine_reason, o.last_error
            FROM {} WHERE o.seq {} AND {headers} {MAY_BE_MEMBER} AND {}",
-        sql.time("o.due_at"),
+        sql.due_time(),
         sql.time("o.quarantined_at"),
         fan_out::outbox(sql),
         sql.is_in(Param::integers(seqs.iter().copied())),
@@ -176,7 +176,7 @@ fn backlog(sql: &Sql, within: Duration) -> String {
             AND {} NOT {MAY_BE_MEMBER} AND {} GROUP BY o.topic",
         sql.micros(within),
         sql.time(fan_out::SENT_AT),
-        sql.time("o.due_at"),
+        sql.due_time(),
         fan_out::headers(sql),
         fan_out::is_unseen(sql),
         attempts = BatchMember::ATTEMPTS_MAX,

@@ -36,7 +36,7 @@ fn query(sql: &Sql, id: &str, source: &str) -> String {
     let is_message = format!("id = {id} AND source = {source}");
     let outbox_seq = outbox_seq(sql.dialect, &is_message);
     let is_unseen = fan_out::is_unseen(sql);
-    let due_at = sql.time("due_at");
+    let due_at = sql.due_time();
     let now = sql.now();
 
     let deliveries = sql.deliveries("d", "id");

@@ -129,7 +129,7 @@ pub(super) fn unhandled(sql: &Sql, within: Duration) -> String {
         sql.join(&sql.deliveries("d", "seq"), "d", "d.seq = g.seq"),
         command_for(),
         sql.time(fan_out::SENT_AT),
-        sql.time("o.due_at"),
+        sql.due_time(),
         fan_out::is_unseen(sql),
         sql.join(fan_out::outbox(sql), "o", "o.seq = g.seq"),
         headers = fan_out::headers(sql),
