@@ -299,7 +299,7 @@ SELECT subscriber, state, attempts, error FROM (
     SELECT records.*, row_number() OVER (PARTITION BY subscriber ORDER BY has_ended, seq DESC) AS recency FROM (
         SELECT '' AS subscriber, 0 AS has_ended, seq, 0 AS attempts, last_error AS error,
                CASE WHEN quarantined_at IS NOT NULL THEN 'quarantined'
-                    WHEN (extract(epoch FROM due_at) * 1000000)::bigint > (SELECT (extract(epoch FROM statement_timestamp()) * 1000000)::bigint) THEN 'delayed'
+                    WHEN CASE WHEN o.due_at IS NOT NULL THEN (extract(epoch FROM least(greatest(o.due_at, 'epoch'), '9999-12-01 00:00+00')) * 1000000)::bigint END > (SELECT (extract(epoch FROM statement_timestamp()) * 1000000)::bigint) THEN 'delayed'
                     ELSE 'waiting' END AS state
           FROM sendoff.outbox o
          WHERE seq = (SELECT seq FROM sendoff.message_key WHERE id = $1 AND source = $2)
@@ -371,7 +371,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
 END $$;
 PERFORM set_config('standard_conforming_strings', caller_strings, true);
 END;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (15, 'a841899c0cc218aad939c1b3650b9b88', 2);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (15, '9b64b37167230bc145d4fcad631d27b1', 2);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN
