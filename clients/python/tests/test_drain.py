@@ -1,6 +1,7 @@
 """`Worker.drain`, through each driver."""
 
-from contextlib import suppress
+import sqlite3
+from contextlib import closing, suppress
 from datetime import timedelta
 from urllib.parse import urlsplit
 from uuid import uuid4
@@ -184,3 +185,12 @@ def test_a_loop_is_an_error(connection, worker):
     sendoff.send(connection, "t")
     with pytest.raises(sendoff.SendoffError, match="loop"):
         worker.drain(connection)
+
+
+def test_sent_takes_a_subscribers_patterns():
+    with closing(sqlite3.connect(":memory:")) as db:
+        sendoff.migrate(db)
+        sendoff.send_all(db, [{"topic": topic} for topic in ("a", "a.b", "a.b.c", "axb")])
+
+        for pattern, topics in {"a.b": ["a.b"], "a.*": ["a.b"], "a.>": ["a.b", "a.b.c"], "a.>.c": []}.items():
+            assert [message.topic for message in sent(db, pattern)] == topics

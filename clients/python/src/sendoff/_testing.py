@@ -7,6 +7,7 @@ from . import _progress
 from ._drivers import Database, database, decode
 from ._message import Message
 from ._schema import has_table
+from ._topics import compile_patterns
 from ._values import EPOCH, MICROSECOND, RESERVED_PREFIX
 
 _INBOX_TABLES = ["inbox", "inbox_claim", "inbox_quarantine"]
@@ -17,9 +18,10 @@ _NEWER_TABLES = ["outbox_fanned_out", "outbox_delivery", "outbox_outcome", "outb
 
 
 async def sent(connection: Any, /, topic: str | None = None) -> list[Message]:
-    """Returns the messages in the outbox in send order, optionally of one topic. No relay should be running."""
+    """Returns the messages in the outbox in send order, optionally of a topic or pattern. No relay should be running."""
+    topics = compile_patterns([">" if topic is None else topic])
     messages = (await outbox(await database(connection))).values()
-    return [one for one in messages if topic in (None, one.topic) and not one.topic.startswith(RESERVED_PREFIX)]
+    return [one for one in messages if topics.fullmatch(one.topic) and not one.topic.startswith(RESERVED_PREFIX)]
 
 
 async def outbox(db: Database, condition: str = "1 = 1") -> dict[int, Message]:

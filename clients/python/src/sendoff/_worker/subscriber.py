@@ -9,6 +9,7 @@ from .. import _values
 from .._drivers import Isolation
 from .._errors import InvalidInput
 from .._once import Consumer
+from .._topics import compile_patterns
 from .binary import Feature
 from .parameters import Parameters
 from .tick import Timing
@@ -18,7 +19,6 @@ Handler = Callable[..., object]
 TRANSACTION_MAX = timedelta(minutes=30)
 _DAY = timedelta(days=1)
 _MILLISECOND = timedelta(milliseconds=1)
-_WILDCARDS = {"*": r"[^.]*", ">": r".*"}
 # The protocol that added each field.
 _PROTOCOLS = {"schedule": 3, "latest": 3, "wait_ms": 3, "continue_after_give_up": 3, "period_max_ms": 4}
 
@@ -60,7 +60,7 @@ class Subscriber(Consumer):
         patterns = [_values.pattern(pattern) for pattern in listed]
         if not patterns and schedule is None:
             raise InvalidInput("a subscriber needs a topic pattern")
-        self._topics = re.compile("|".join(map(_expression, patterns)))
+        self._topics = compile_patterns(patterns)
         fields, newer = _fields(options), _newer_fields(options, schedule)
         self.registration = {"name": self.name, "topics": patterns, **fields, **newer}
         self.schedule = schedule
@@ -123,7 +123,3 @@ def _newer_fields(options: Options, schedule: Timing | None) -> dict[str, object
         "period_max_ms": None if period_max is None else _values.duration("period_max", period_max) // _MILLISECOND,
     }
     return {name: value for name, value in fields.items() if value is not None and value is not False}
-
-
-def _expression(pattern: str) -> str:
-    return r"\.".join(_WILDCARDS.get(token) or re.escape(token) for token in pattern.split("."))
