@@ -12,6 +12,7 @@ from asgiref.sync import sync_to_async
 from django.core.handlers.base import BaseHandler
 from django.db import IntegrityError, connections, transaction
 from django.test import RequestFactory
+from django.test.runner import DiscoverRunner
 from django.utils import timezone, translation
 from processes import eventually, running
 
@@ -137,3 +138,62 @@ def test_a_view_commits_other_atomic_databases_before_the_inbox(new_store, monke
     with pytest.raises(IntegrityError):
         BaseHandler().make_view_atomic(view)(RequestFactory().post("/", body, "text/plain", headers=headers))
     assert store.query("SELECT 1 FROM sendoff_inbox") == second.query("SELECT 1 FROM staff") == []
+
+
+def test_a_refused_durable_block_names_the_remedy(new_store):
+    connection = drivers.Django("django", "sqlite").connect(new_store("sqlite").prepare().url)
+    sendoff.send_in_own_transaction(connection, "t")
+
+    def drain(**options):
+        worker = sendoff.django.Worker(connection.alias)
+        worker.subscribe("s", "t", transaction.atomic(connection.alias, durable=True)(lambda *_: None), **options)
+        return worker.drain()
+
+    with pytest.raises(RuntimeError, match="durable atomic block.*transaction=False"):
+        drain()
+    assert drain(transaction=False) == 1
+
+
+def test_loading_tests_starts_no_worker_on_the_real_database(new_store, tmp_path, monkeypatch, caplog):
+    connection = drivers.Django("django", "sqlite").connect(new_store("sqlite").prepare().url)
+    worker = sendoff.django.Worker(connection.alias)
+    worker.subscribe("s", "t", lambda *_: None)
+    monkeypatch.setattr(sendoff.django, "worker", worker)
+    (tmp_path / "like_wsgi.py").write_text("from sendoff.django import worker\nworker.start()")
+    monkeypatch.syspath_prepend(tmp_path)
+
+    try:
+        DiscoverRunner().build_suite(["like_wsgi"])
+        assert not worker.running
+        assert "the worker does not start" in caplog.text
+    finally:
+        worker.stop()
+
+
+@drivers.slow
+@pytest.mark.parametrize("ending", ["returns", "raises"])
+@pytest.mark.parametrize("place", ["transaction", "no transaction", "context"])
+def test_an_atomic_block_that_is_left_open_fails_only_its_attempt(new_store, place, ending):
+    store = new_store("postgres").prepare()
+    connection = drivers.Django("django", "postgres").connect(store.url)
+    worker = sendoff.django.Worker(connection.alias, concurrency=1)
+    options = {"transaction": place == "transaction", "attempts_max": 2, "backoff_first": timedelta(milliseconds=1)}
+
+    def write(db):
+        attempt = sendoff.Context.current().attempt
+        if attempt == 1:
+            # A subclass of Atomic does this if it fails to take a lock in `__enter__`.
+            transaction.atomic(db.alias).__enter__()
+        db.cursor().execute("INSERT INTO effects VALUES (%s)", [attempt])
+        if attempt == 1 and ending == "raises":
+            raise TimeoutError
+
+    @worker.subscribe("s", "t", **options)
+    def apply(db, _, context):
+        return context.transaction(write) if place == "context" else write(db)
+
+    id = sendoff.send_in_own_transaction(connection, "t")
+    with worker:
+        eventually(lambda: sendoff.message_status(connection, id).state in ("handled", "quarantined"))
+    assert (sendoff.message_status(connection, id).state, store.effects()) == ("handled", [2])
+    connection.close()

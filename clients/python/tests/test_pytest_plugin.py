@@ -19,6 +19,11 @@ from django.db import connection
 from django.test.utils import setup_test_environment, teardown_test_environment
 
 sendoff.django.worker.subscribe("s", "t", lambda *_: None)
+# An import of wsgi.py would do this.
+sendoff.django.worker.start()
+
+def test_collection_starts_no_worker():
+    assert not sendoff.django.worker.running
 
 def test_the_fixture_needs_no_setup(sendoff_outbox):
     sendoff.send(connection, "t")

@@ -11,6 +11,7 @@ from contextvars import ContextVar
 from typing import Any
 
 from . import _stand_in
+from ._atomic_blocks import refusing_open_blocks
 from ._drivers import Database, database, package_names, run, session_connection
 from ._errors import NotInTransaction
 from ._listeners import CommittedObjects, call_before_commit, intercepted
@@ -34,7 +35,7 @@ async def defer_commits(connection: Any, db: Database, may_stand_in: bool) -> As
         from django.db import connections
 
         # Django refuses `rollback` in an atomic block, so there is no need for a savepoint.
-        with _replaced(connections[connection.alias], commit=_ignore, close=_ignore):
+        with refusing_open_blocks(), _replaced(connections[connection.alias], commit=_ignore, close=_ignore):
             yield connection
     elif "asyncpg" in packages:
         # It has no such methods, and its nested transactions are savepoints.

@@ -1,8 +1,10 @@
 """A worker that uses Django's connections."""
 
+import sys
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import contextmanager
 from datetime import datetime, timedelta
+from traceback import walk_stack
 from typing import Any
 
 from asgiref.sync import async_to_sync, iscoroutinefunction
@@ -11,9 +13,14 @@ from django.db import DEFAULT_DB_ALIAS, close_old_connections, connections, rese
 from django.utils import timezone, translation
 from django.utils.module_loading import autodiscover_modules
 
+from .._atomic_blocks import refusing_open_blocks
 from .._errors import InvalidInput, SendoffError
+from .._log import log
 from .._worker import blocking, urls
 from .._worker.subscriber import Handler
+
+_DURABLE_REFUSAL = "A durable atomic block cannot be nested"
+_DURABLE_ADVICE = "The handler runs in atomic(); use transaction=False to let it commit by itself."
 
 
 class Worker(blocking.Worker):
@@ -24,6 +31,11 @@ class Worker(blocking.Worker):
         self.using = using
 
     def start(self) -> None:
+        if _is_loading_tests():
+            # DATABASES still names the real database, whose messages would be handled with the tests' settings.
+            log.warning("the worker does not start while tests are being loaded; call drain or start in a test")
+            return
+
         self._discover()
         try:
             super().start()
@@ -63,7 +75,8 @@ class Worker(blocking.Worker):
             # An earlier handler may have activated others. They stay active for its `on_commit` callbacks.
             timezone.deactivate()
             translation.deactivate()
-            return checked(*arguments)
+            with _advising_on_durable_blocks(self.using):
+                return checked(*arguments)
 
         return apply
 
@@ -73,7 +86,8 @@ class Worker(blocking.Worker):
         reset_queries()
         close_old_connections()
         try:
-            yield connections[self.using]
+            with refusing_open_blocks():
+                yield connections[self.using]
         finally:
             close_old_connections()
 
@@ -81,7 +95,8 @@ class Worker(blocking.Worker):
     def _lend_pool(self) -> Iterator[Any]:
         reset_queries()
         try:
-            yield connections[self.using]
+            with refusing_open_blocks():
+                yield connections[self.using]
         finally:
             # With CONN_MAX_AGE, each of up to 1,000 threads would keep one.
             connections.close_all()
@@ -92,8 +107,10 @@ class Worker(blocking.Worker):
         connections[self.using].close()
         return True
 
-    def _test_pool(self) -> AbstractContextManager[Any]:
-        return nullcontext(connections[self.using])
+    @contextmanager
+    def _test_pool(self) -> Iterator[Any]:
+        with refusing_open_blocks():
+            yield connections[self.using]
 
     def _clean_up(self) -> None:
         connections.close_all()
@@ -113,6 +130,31 @@ class Worker(blocking.Worker):
         except urls.Inexpressible as error:
             raise error.asking_for_store() from None
         return self._environment(url, url)
+
+
+def _is_loading_tests() -> bool:
+    """Whether a test runner is importing test files. The runners have no flag for that, so this reads the stack."""
+    for frame, _ in walk_stack(sys._getframe()):
+        caller = (frame.f_globals.get("__name__"), frame.f_code.co_name)
+        if caller == ("django.test.runner", "build_suite"):
+            return True
+        # Without this plugin, pytest does not switch to another database later.
+        if caller == ("_pytest.pathlib", "import_path") and "pytest_django" in sys.modules:
+            return True
+    return False
+
+
+@contextmanager
+def _advising_on_durable_blocks(using: str) -> Iterator[None]:
+    """Django's refusal is right, because the block could not commit. But its traceback does not show the outer block."""
+    try:
+        yield
+    except RuntimeError as error:
+        match error.args:
+            case [str(text)] if text.startswith(_DURABLE_REFUSAL):
+                if any(not block._from_testcase for block in connections[using].atomic_blocks):
+                    error.args = (f"{text} {_DURABLE_ADVICE}",)
+        raise
 
 
 @contextmanager
