@@ -48,9 +48,7 @@ export function runInAmbient(ambient: Ambient, tx: object, work: () => Promise<v
       await committed;
     }
 
-    // A test may drain a QueryRunner of TypeORM.
-    const handle = "startTransaction" in tx && "manager" in tx ? (tx.manager as object) : tx;
-    ambient(handle, scope).catch(reject);
+    ambient(tx, scope).catch(reject);
   });
 }
 

@@ -95,6 +95,7 @@ async function openTypeOrm(options: DataSourceOptions): Promise<Client> {
   return client(db, {
     transaction: (work) => db.transaction(async (tx) => work(tx)),
     execute: (tx, sql) => tx.query(sql),
+    commits: [(tx) => tx.queryRunner!.commitTransaction()],
     rollback: (tx) => tx.queryRunner!.rollbackTransaction(),
     afterCommit: (_, callback) => db.subscribers.push({ afterTransactionCommit: () => (db.subscribers.pop(), callback()) }),
     builders: [

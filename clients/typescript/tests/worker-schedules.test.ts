@@ -104,6 +104,8 @@ describe("with a relay", { concurrency: 3 }, () => {
     await assert.rejects(lost.runTick("report", { at: MONDAY }), { code: "invalid", message: /Atlantis/ });
     await assert.rejects(lost.runTick("report", { at: MONDAY, since: new Date("never") }), /valid Dates/);
     await assert.rejects(lost.runTick("absent", { at: MONDAY }), /no schedule.*absent/);
+    assert.throws(() => lost.schedule("cron.report", WEEKDAYS, ignore), /schedule.s name.*"cron.report"/);
+    assert.throws(() => lost.subscribe("report", "t", ignore), /schedule needs a name of its own.*report/);
     await assert.rejects(worker().subscribe("search", "t", ignore, { waitMs: 5 }).start(), /search.*latest/);
     await assert.rejects(worker().schedule("report", WEEKDAYS, ignore, { periodMaxMs: 0 }).start(), /report.*period/);
     assert.throws(() => worker().schedule("report", WEEKDAYS, ignore, { periodMaxMs: NaN }), /periodMaxMs/);

@@ -25,13 +25,19 @@ export async function currentAddress(db: unknown): Promise<Address | undefined> 
 
 /** Reads `pg.defaults.ssl` from a client that never connects, since a pool does not show it. */
 function defaultSsl(db: unknown): unknown {
-  const owner = at(db, "session", "client") ?? at(db, "driver", "master") ?? moduleOf(db) ?? db;
+  const owner = at(db, "session", "client") ?? typeormPool(db) ?? moduleOf(db) ?? db;
   try {
     return new (Object(owner).Client)({}).connectionParameters.ssl;
   } catch {
     // The driver is not pg.
     return undefined;
   }
+}
+
+/** Returns the pool of a `DataSource` or of its `EntityManager`. */
+function typeormPool(db: unknown): Address | undefined {
+  const driver = at(db, "driver") ?? at(db, "connection", "driver");
+  return at(driver, "master") ?? at(driver, "pool");
 }
 
 /** Returns the driver's module inside Knex or Sequelize. */
@@ -72,7 +78,7 @@ export function serverOf(db: unknown): { host: string; port: number | undefined 
 function addressOf(db: unknown): Address | undefined {
   if (at(db, "$queryRawUnsafe")) return at(db, "_engineConfig", "adapter", "config");
   // Drizzle, TypeORM, and Knex on a pool of the application
-  const inner = at(db, "session", "client") ?? at(db, "driver", "master") ?? at(db, "driver", "pool") ?? at(db, "client", "config", "connectionPool");
+  const inner = at(db, "session", "client") ?? typeormPool(db) ?? at(db, "client", "config", "connectionPool");
   if (inner) return addressOf(inner);
   if (at(db, "totalCount") !== undefined) return at(db, "options");
   if (at(db, "escapeLiteral")) return at(db, "connectionParameters");

@@ -43,6 +43,12 @@ function dialectOf({ options }: DataSource): Dialect {
   return dialect;
 }
 
+/** Takes any connection, and returns undefined unless it is a `QueryRunner` or its `EntityManager`. */
+export function runnerOf(connection: object): QueryRunner | undefined {
+  const runner = Object((connection as EntityManager).queryRunner ?? connection) as QueryRunner;
+  return typeof runner.isTransactionActive === "boolean" && typeof runner.startTransaction === "function" ? runner : undefined;
+}
+
 export function queryRunner(runner: QueryRunner, driverFor: (connection: unknown) => Driver): OwnAdapter {
   return {
     dialect: dialectOf(runner.connection),
@@ -72,7 +78,7 @@ export function dataSource(db: DataSource, driverFor: (connection: unknown) => D
 }
 
 /** Like `db.transaction`, which does not tell a failed COMMIT from a subscriber that fails after it. */
-async function transact<T>(runner: QueryRunner, work: () => Promise<T>, supervision?: Supervision): Promise<T> {
+export async function transact<T>(runner: QueryRunner, work: () => Promise<T>, supervision?: Supervision): Promise<T> {
   let isCommitting = false;
   try {
     await runner.startTransaction(supervision?.isolation?.toUpperCase());
@@ -88,16 +94,40 @@ async function transact<T>(runner: QueryRunner, work: () => Promise<T>, supervis
   }
 }
 
+/** Calls a handler, which can then neither commit the open transaction nor release the runner. Nested transactions work as usual. */
+export async function lendRunner<T>(runner: QueryRunner, work: (tx: object) => Promise<T>, afterRollback?: (runner: QueryRunner) => void): Promise<T> {
+  const { commitTransaction, rollbackTransaction, transactionDepth } = runner;
+  runner.commitTransaction = async (): Promise<void> => {
+    if (runner.transactionDepth !== transactionDepth) await commitTransaction.call(runner);
+  };
+  runner.rollbackTransaction = async (): Promise<void> => {
+    await rollbackTransaction.call(runner).finally(() => runner.isTransactionActive || afterRollback?.(runner));
+  };
+
+  try {
+    return await without(runner, "release", () => work(runner.manager));
+  } finally {
+    Object.assign(runner, { commitTransaction, rollbackTransaction });
+  }
+}
+
+/** Once a handler's transaction is over, each of its writes would commit by itself. */
+function refuseQueries(runner: QueryRunner): void {
+  const query = runner.query.bind(runner);
+  // A closed connection is rolled back too, but TypeORM tells its subscribers only if the statement succeeds.
+  runner.query = (sql) => (sql === "ROLLBACK" ? query(sql).catch(() => {}) : Promise.reject(transactionEnded()));
+}
+
 async function onOwnRunner<T>(db: DataSource, work: (tx: object) => Promise<T>, supervision?: Supervision): Promise<T> {
   const runner = db.createQueryRunner();
-  function refuseQueries(error: unknown): never {
-    const query = runner.query.bind(runner);
-    runner.query = (sql) => (sql === "ROLLBACK" ? query(sql) : Promise.reject(transactionEnded()));
+  function fail(error: unknown): never {
+    refuseQueries(runner);
     throw error;
   }
+
   try {
     supervision?.hold(sessionOf(await runner.connect()));
-    return await transact(runner, () => without(runner, "release", () => work(runner.manager)).catch(refuseQueries), supervision);
+    return await transact(runner, () => lendRunner(runner, work, refuseQueries).catch(fail), supervision);
   } finally {
     await runner.release();
   }
@@ -118,14 +148,17 @@ function inTurn<T>(db: DataSource, work: (runner: QueryRunner) => Promise<T>): P
 
 /** The runner is the whole application's, so `work` gets a view of it that counts as released after a failure. */
 async function onSharedRunner<T>(runner: QueryRunner, work: (tx: object) => Promise<T>): Promise<T> {
-  const own = { isReleased: false, manager: runner.manager };
+  const { manager, query, commitTransaction, rollbackTransaction, release } = runner;
+  const own = { isReleased: false, manager, query, commitTransaction, rollbackTransaction, release };
   const owner = (name: PropertyKey): object => (Object.hasOwn(own, name) ? own : runner);
   const view = new Proxy(runner, {
     get: (_, name) => Reflect.get(owner(name), name),
     set: (_, name, value) => Reflect.set(owner(name), name, value),
   });
+  own.manager = runner.connection.createEntityManager(view);
+
   try {
-    return await work(runner.connection.createEntityManager(view));
+    return await lendRunner(view, work, refuseQueries);
   } catch (error) {
     own.isReleased = true;
     throw error;

@@ -20,7 +20,7 @@ import { describe } from "./describe.js";
 import { handle } from "./handle.js";
 import { markSuperseded } from "./latest.js";
 import { batchOf, isBatchCancelled } from "./membership.js";
-import { withTransactions } from "./nesting.js";
+import { asPool, withTransactions } from "./nesting.js";
 import type { Progress } from "./progress.js";
 import { deleteMessage, type Ending, endingKey, type Endings, Records } from "./records.js";
 import { counting, givingUp, type Subscriber, takes } from "./subscriber.js";
@@ -234,8 +234,7 @@ export class Drain {
       await handle({
         subscriber: counting(subscriber, () => this.#calls++),
         driver: this.#driver,
-        // Sequelize's transactions run no queries.
-        pool: "afterCommit" in connection ? Reflect.get(connection, "sequelize") : connection,
+        pool: asPool(connection),
         contexts: new Map([[message, { signal: new AbortController().signal, attempt, isLastAttempt, ...giveUp }]]),
         transact,
       });

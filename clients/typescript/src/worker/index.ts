@@ -150,7 +150,11 @@ export class Worker<D extends Connection = Connection> {
     const { name } = given;
     const { around, aroundTransaction } = this.#options;
     const added = subscriber(this.#resources.driver, { ...given, around, aroundTransaction, log: this.#log });
-    if (this.#subscribers.has(name)) throw invalid(`two subscribers are called ${name}; give one several topics instead`);
+
+    const namesake = this.#subscribers.get(name);
+    if (namesake && (namesake.schedule || added.schedule)) throw invalid(`a schedule needs a name of its own, but ${name} is used twice; rename one`);
+    if (namesake) throw invalid(`two subscribers are called ${name}; give one several topics instead`);
+
     this.#subscribers.set(name, added);
     return this;
   }

@@ -65,7 +65,7 @@ const PROTOCOL_3_OPTIONS = ["latest", "waitMs", "continueAfterGiveUp"] as const;
 export function subscriber(driver: Driver, given: Omit<Subscriber, "isolation" | "transaction" | "timeoutMs">): Subscriber {
   const { name, topics, schedule, work, options } = given;
   if (typeof name !== "string" || !/^[\w-]{1,64}$/.test(name)) {
-    throw invalid("a subscriber's name must be 1 to 64 ASCII letters, digits, hyphens and underscores");
+    throw invalid(`a ${schedule ? "schedule" : "subscriber"}'s name must be 1 to 64 ASCII letters, digits, hyphens and underscores, not ${JSON.stringify(name)}`);
   }
   if (topics.length === 0 && !schedule) throw invalid("a subscriber needs a topic");
   for (const pattern of topics) checkPattern(pattern);
