@@ -17,6 +17,7 @@ pub mod file;
 #[cfg(feature = "kafka")]
 pub mod kafka;
 mod lock;
+mod naming;
 #[cfg(feature = "nats")]
 pub mod nats;
 mod percent;

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use sendoff_core::consumer::DeliveryContent;
 use sendoff_core::{Error, ErrorKind, Limits, Message, Result};
+use sha2::{Digest, Sha256};
 
 use crate::percent;
 
@@ -89,9 +90,8 @@ impl Received<'_> {
         let own = self.headers.iter().filter(|(name, _)| !name.is_empty() && !is_ours(name));
         let headers = own.map(|(name, value)| {
             let unescaped = identity.and_then(|_| percent::decode(name));
-            let illegal = |c: char| c == ':' || c.is_whitespace() || c.is_control();
-            let name = percent::encode(unescaped.as_deref().unwrap_or(name), illegal);
-            (name.into_owned(), text(value, &['\0', '\r', '\n']))
+            let name = header_name(unescaped.as_deref().unwrap_or(name));
+            (name.into_owned(), header_value(value))
         });
         let (source, id) = identity.unwrap_or((self.source, self.id));
         let mut message = Message::builder(source, self.header(TOPIC)?.unwrap_or(self.topic))
@@ -100,18 +100,42 @@ impl Received<'_> {
             .body(self.body.clone())
             .limits(Limits::UNBOUNDED);
         if let Some(key) = self.header(KEY)?.map(str::as_bytes).or(self.key) {
-            message = message.key(text(key, &['\0']));
+            message = message.key(shorten(&text(key), Limits::KEY_BYTES_MAX).into_owned());
         }
         message.build()
     }
 }
 
 /// Other producers use binary keys and headers. Those are percent-encoded, byte by byte.
-fn text(bytes: &[u8], illegal: &[char]) -> String {
+fn text(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
-        Ok(text) if !text.contains(illegal) => text.to_owned(),
+        Ok(text) if !text.contains('\0') => text.to_owned(),
         _ => bytes.iter().map(|byte| format!("%{byte:02X}")).collect(),
     }
+}
+
+pub(crate) fn header_name(name: &str) -> Cow<'_, str> {
+    percent::encode(name, |c| c == ':' || c.is_whitespace() || c.is_control())
+}
+
+/// Encodes as little of a text with line breaks as it can, because HTTP servers limit headers.
+pub(crate) fn header_value(bytes: &[u8]) -> String {
+    let value = text(bytes);
+    if !value.contains(['\r', '\n']) {
+        return value;
+    }
+    percent::encode(&value, |c| matches!(c, '\r' | '\n' | '%')).into_owned()
+}
+
+/// Ends a text that is too long with its hash, so that different texts stay different.
+pub(crate) fn shorten(text: &str, bytes_max: usize) -> Cow<'_, str> {
+    if text.len() <= bytes_max {
+        return Cow::Borrowed(text);
+    }
+
+    let hash = hex::encode(&Sha256::digest(text)[..16]);
+    let start = &text[..text.floor_char_boundary(bytes_max - 1 - hash.len())];
+    Cow::Owned(format!("{start}~{hash}"))
 }
 
 /// Keeps the end of a long name, which is where offsets are.
@@ -159,6 +183,23 @@ mod tests {
             let delivery = Received { source: &name, id: &name, topic: &name, ..received(wire) };
             assert!(delivery.decode().is_ok());
         }
+    }
+
+    #[test]
+    fn a_stack_trace_stays_short() {
+        let delivery = received(vec![("trace".to_owned(), b"at 5%\r\nat b".to_vec())]);
+        assert_eq!(delivery.message().unwrap().headers().get("trace"), Some("at 5%25%0D%0Aat b"));
+    }
+
+    #[test]
+    fn long_binary_keys_stay_distinct() {
+        let key_of = |bytes| {
+            let binary = vec![255; bytes];
+            let delivery = Received { key: Some(&binary), ..received(Vec::new()) };
+            delivery.message().unwrap().key().unwrap().to_owned()
+        };
+        assert_eq!(key_of(341), "%FF".repeat(341));
+        assert_ne!(key_of(342), key_of(343));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! `FeedSubscription` on a simulated queue, in virtual time.
+//! `FeedSubscription` and its consumer on a simulated queue, in virtual time.
 #![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
 use std::collections::BTreeSet;
@@ -8,9 +8,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use sendoff_core::consumer::{
-    Delivery, DeliveryContent, Feed, FeedSubscription, Fetched, Subscription,
+    ConsumerSettings, Delivery, DeliveryContent, Feed, FeedSubscription, Fetched, Handled,
+    HandlerError, Step, StepError, Subscription,
 };
-use sendoff_core::{Message, Result};
+use sendoff_core::inbox::{ConsumerName, DeliveryQuery, InboxAdmin, WhichDelivery};
+use sendoff_core::memory::MemoryStore;
+use sendoff_core::store::Which;
+use sendoff_core::{Consumer, Message, Result};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -21,6 +25,8 @@ struct State {
     cursor: usize,
     connection: u32,
     body: Bytes,
+    is_last_chance: bool,
+    divides_keys: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -47,10 +53,11 @@ impl Queue {
         let n = *state.unacknowledged.range(state.cursor..).next()?;
         state.cursor = n + 1;
         let message = Message::builder("shop", "t").id(n.to_string()).body(state.body.clone());
-        Some(Fetched::new(
-            (state.connection, n),
-            DeliveryContent::Message(message.build().unwrap()),
-        ))
+        let message = message.key((n % 2).to_string()).build().unwrap();
+
+        let mut fetched = Fetched::new((state.connection, n), DeliveryContent::Message(message));
+        fetched.is_last_chance = state.is_last_chance;
+        Some(fetched)
     }
 }
 
@@ -80,6 +87,10 @@ impl Feed for Queue {
 
     async fn redelivers_for(&self) -> Result<Option<Duration>> {
         Ok(None)
+    }
+
+    fn divides_keys(&self) -> bool {
+        self.state().divides_keys
     }
 
     fn is_current(&self, handle: &Self::Handle) -> bool {
@@ -142,4 +153,144 @@ async fn fetching_pauses_while_memory_is_full() {
         subscription.acknowledge(&held[0].receipt).await.unwrap();
         assert_eq!(receive(&subscription, max, 5).await.len(), 1);
     }
+}
+
+/// Takes a second for each message, and fails message 0 while it has an error for it.
+#[derive(Debug, Default)]
+struct Application {
+    store: MemoryStore,
+    error: Mutex<Option<fn() -> HandlerError>>,
+    calls: Mutex<String>,
+}
+
+#[async_trait]
+impl Step for Application {
+    async fn handle(&self, _: &ConsumerName, message: &Message) -> Result<Handled, StepError> {
+        self.calls.lock().unwrap().push_str(message.id());
+        sleep(SECOND).await;
+
+        let error = self.error.lock().unwrap().filter(|_| message.id() == "0");
+        error.map_or(Ok(Handled::First), |error| Err(StepError::Handler(error())))
+    }
+}
+
+impl Application {
+    fn failing(error: fn() -> HandlerError) -> Arc<Self> {
+        Arc::new(Self { error: Mutex::new(Some(error)), ..Self::default() })
+    }
+
+    async fn consume(self: &Arc<Self>, queue: &Queue, until: impl Future<Output = ()> + Send) {
+        let name = ConsumerName::new("billing").unwrap();
+        let subscription = Arc::new(FeedSubscription::new(queue.clone()));
+        let store = Arc::new(self.store.another());
+
+        let consumer =
+            Consumer::new(&name, subscription, store, self.clone(), ConsumerSettings::default());
+        consumer.unwrap().run(until).await.unwrap();
+    }
+
+    /// The calls for the key of message 0 since the last check.
+    fn take_calls(&self) -> String {
+        std::mem::take(&mut *self.calls.lock().unwrap()).replace(['1', '3', '5'], "")
+    }
+
+    async fn quarantined(&self) -> String {
+        let query = DeliveryQuery { rows_max: 10, ..DeliveryQuery::default() };
+        let entries = self.store.quarantined_deliveries(&query).await.unwrap();
+        entries.into_iter().map(|entry| entry.id).collect()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_key_is_quarantined_in_order_at_its_last_chance() {
+    let errors: [fn() -> HandlerError; 3] = [
+        || HandlerError::retry("a bug"),
+        || HandlerError::retry_after(SECOND * 600),
+        || HandlerError::unavailable("down", Duration::ZERO),
+    ];
+    for error in errors {
+        let (queue, _) = Queue::with(6, 0);
+        let application = Application::failing(error);
+
+        let steps = async {
+            sleep(SECOND * 20).await;
+            assert_eq!(application.quarantined().await, "");
+
+            queue.state().is_last_chance = true;
+            queue.reconnect();
+            sleep(SECOND * 10).await;
+            assert_eq!(application.quarantined().await, "024");
+            assert!(queue.state().unacknowledged.is_empty());
+        };
+        application.consume(&queue, steps).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_returns_no_message_that_has_had_its_last_chance() {
+    let (queue, _) = Queue::with(4, 0);
+    queue.state().is_last_chance = true;
+
+    let application = Arc::<Application>::default();
+    application.consume(&queue, sleep(SECOND / 2)).await;
+    assert_eq!(application.quarantined().await, "32");
+    assert!(queue.state().unacknowledged.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn retry_after_delays_only_its_key() {
+    let (queue, _) = Queue::with(6, 0);
+    let application = Application::failing(|| HandlerError::retry_after(SECOND * 60));
+
+    let steps = async {
+        sleep(SECOND * 59).await;
+        assert_eq!(queue.state().unacknowledged, [0, 2, 4].into());
+
+        *application.error.lock().unwrap() = None;
+        sleep(SECOND * 10).await;
+    };
+    application.consume(&queue, steps).await;
+    assert_eq!(application.take_calls(), "0024");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_requeued_message_can_ask_for_a_later_attempt() {
+    let (queue, _) = Queue::with(1, 0);
+    let application = Application::failing(|| HandlerError::permanent("never"));
+
+    let steps = async {
+        sleep(SECOND * 5).await;
+        *application.error.lock().unwrap() = Some(|| HandlerError::retry_after(SECOND * 60));
+        let all = WhichDelivery { consumer: None, which: Which::All };
+        application.store.requeue_deliveries(&all).await.unwrap();
+
+        sleep(SECOND * 59).await;
+        *application.error.lock().unwrap() = None;
+        sleep(SECOND * 10).await;
+    };
+    application.consume(&queue, steps).await;
+    assert_eq!(application.take_calls(), "000");
+    assert_eq!(application.quarantined().await, "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn revoked_messages_are_dropped_and_can_come_back() {
+    let (queue, _) = Queue::with(6, 0);
+    queue.state().divides_keys = true;
+    let application = Application::failing(|| HandlerError::retry("a bug"));
+
+    let steps = async {
+        sleep(SECOND / 2).await;
+        queue.reconnect();
+        queue.state().cursor = 6;
+        sleep(SECOND * 10).await;
+        assert_eq!(application.take_calls(), "0");
+
+        *application.error.lock().unwrap() = None;
+        queue.reconnect();
+        sleep(SECOND * 10).await;
+        assert_eq!(application.take_calls(), "024");
+    };
+    application.consume(&queue, steps).await;
+    assert!(queue.state().unacknowledged.is_empty());
 }

@@ -172,7 +172,9 @@ async fn metrics() -> String {
 #[tokio::test]
 async fn the_alert_rules_and_the_dashboard_name_only_metrics_that_exist() {
     let metrics = metrics().await;
-    for file in ["helm/sendoff/alerts.yaml", "monitoring/dashboard.json"] {
+    for file in
+        ["helm/sendoff/alerts.yaml", "monitoring/consumer-alerts.yaml", "monitoring/dashboard.json"]
+    {
         let path = format!("{}/../../deploy/{file}", env!("CARGO_MANIFEST_DIR"));
         let text = std::fs::read_to_string(path).unwrap();
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');

@@ -10,6 +10,7 @@ from services import (
     Outbox,
     Receiver,
     free_port,
+    run,
     spawn,
     start_postgres,
     stop,
@@ -398,3 +399,62 @@ def blocking_beside_worker(outbox: Outbox) -> Steps:
     outbox.worker()
     outbox.relay()
     yield from block_key(outbox, "500", behind=11)
+
+
+# Consumers.
+
+
+def start_redis(outbox: Outbox, port: int) -> subprocess.Popen[bytes]:
+    return spawn(outbox.stack, outbox.folder / "redis.log", "redis-server", "--bind", "127.0.0.1", "--port", str(port))
+
+
+def consume_from_redis(outbox: Outbox, port: int, handler: Receiver, body: str) -> subprocess.Popen[bytes]:
+    outbox.relay()
+    consumer = outbox.consumer(f"redis://127.0.0.1:{port}?stream=orders&ack_wait=1s", handler)
+    run("redis-cli", "-p", str(port), "XADD", "orders", "*", "body", body)
+    return consumer
+
+
+@fires("ConsumerIsNotReady")
+def consumer_without_broker(outbox: Outbox) -> Steps:
+    redis = start_redis(outbox, port := free_port())
+    consume_from_redis(outbox, port, outbox.target, "204")
+    stop(redis)
+    yield
+    assert "broker_down" in outbox.log()
+    start_redis(outbox, port)
+
+
+@fires("ConsumerHandlerDown", "ConsumerLags")
+def consumer_without_handler(outbox: Outbox) -> Steps:
+    start_redis(outbox, port := free_port())
+    handler = Receiver(outbox.stack, listening=False)
+    consume_from_redis(outbox, port, handler, "204")
+    yield
+    handler.listen()
+
+
+@fires("ConsumerLostMessages")
+def trimmed_stream(outbox: Outbox) -> Steps:
+    start_redis(outbox, port := free_port())
+    consumer = consume_from_redis(outbox, port, outbox.target, "500")
+    wait_until("the message fails", lambda: "handler_failed" in outbox.log())
+    run("redis-cli", "-p", str(port), "XTRIM", "orders", "MAXLEN", "0")
+    yield
+    stop(consumer)
+
+
+@fires("ConsumerStalled")
+def wrong_prefix(outbox: Outbox) -> Steps:
+    port = free_port()
+    log = outbox.folder / "nats.log"
+    spawn(outbox.stack, log, "nats-server", "-a", "127.0.0.1", "-p", str(port), "-js", "-sd", "nats")
+    wait_until("NATS is ready", lambda: "Server is ready" in log.read_text())
+
+    outbox.send("204")
+    outbox.sendoff(f"relay --once --to nats://127.0.0.1:{port}/SHOP?create=true")
+    outbox.relay()
+    consumer = outbox.consumer(f"nats://127.0.0.1:{port}/SHOP?prefix=shpo", outbox.target)
+    yield
+    assert "matches none of the stream's subjects" in outbox.log()
+    stop(consumer)

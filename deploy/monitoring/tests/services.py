@@ -116,9 +116,10 @@ def start_postgres(stack: ExitStack) -> str:
 class Prometheus:
     """Scrapes each job, and evaluates a copy of the rules for it, as the Helm chart does."""
 
-    def __init__(self, stack: ExitStack, rules: str, jobs: Iterable[str]) -> None:
+    def __init__(self, stack: ExitStack, rules: str, jobs: Iterable[str], common_rules: str) -> None:
         folder, self.port = temporary_folder(stack), free_port()
         self.folder = folder
+        (folder / "common.rules").write_text(common_rules)
         for job in jobs:
             own = rules.replace('job="sendoff"', f'job="{job}"').replace("labels: {", f"labels: {{ job: {job},")
             (folder / f"{job}.rules").write_text(own)
@@ -187,12 +188,16 @@ class Outbox:
         python = [f"PYTHONPATH={ROOT}/clients/python/src", sys.executable, "-B"]
         return self.start(*python, TESTS / "application.py", str(concurrency), *names.split(), scraped=scraped)
 
+    def consumer(self, broker: str, handler: Receiver) -> Process:
+        return self.start("sendoff", "consume", "--from", broker, "--to", handler.url, "--consumer", "billing", scraped=True)
+
     def fix_handler(self) -> None:
         (self.folder / "fixed").touch()
 
     def start(self, *command: str | Path, scraped: bool) -> Process:
         self.ports.append(port := free_port())
-        process = spawn(self.stack, self.folder / "log", "env", f"SENDOFF_RELAY_LISTEN=127.0.0.1:{port}", *command)
+        addresses = [f"SENDOFF_{role}_LISTEN=127.0.0.1:{port}" for role in ["RELAY", "CONSUME"]]
+        process = spawn(self.stack, self.folder / "log", "env", *addresses, *command)
         wait_until("the process is ready", lambda: get(port, "/health/ready"))
         if scraped:
             self.prometheus.scrape(self.job, port)

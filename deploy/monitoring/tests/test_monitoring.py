@@ -15,6 +15,7 @@ from cases import CASES, MINUTE_SECONDS
 from services import ROOT, Outbox, Prometheus, wait_until
 
 RULES = (ROOT / "deploy/helm/sendoff/alerts.yaml").read_text()
+CONSUMER_RULES = (ROOT / "deploy/monitoring/consumer-alerts.yaml").read_text()
 DASHBOARD = json.loads((ROOT / "deploy/monitoring/dashboard.json").read_text())
 # The slowest rules need seven minutes, and the gauges are cached.
 WATCH_SECONDS = 7 * MINUTE_SECONDS + 25
@@ -58,7 +59,7 @@ def play(prometheus: Prometheus, job: str) -> float:
 
 class Coverage(unittest.TestCase):
     def test_every_alert_has_a_case_and_advice(self) -> None:
-        names = set(re.findall(r"alert: (\w+)", RULES))
+        names = set(re.findall(r"alert: (\w+)", RULES + CONSUMER_RULES))
         self.assertEqual(names, {alert.split(":")[0] for _, alerts in CASES.values() for alert in alerts})
         advice = (ROOT / "docs/how-to/troubleshoot.md").read_text().split("## Alerts")[1].split("\n## ")[0]
         self.assertEqual(names, set(re.findall(r"^\| `(\w+)`", advice, re.MULTILINE)))
@@ -70,7 +71,9 @@ class Monitoring(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls) -> None:
-        cls.prometheus, cls.played = Prometheus(cls.enterClassContext(ExitStack()), shortened(RULES), CASES), {}
+        stack = cls.enterClassContext(ExitStack())
+        cls.prometheus = Prometheus(stack, shortened(RULES), CASES, common_rules=shortened(CONSUMER_RULES))
+        cls.played = {}
         with ThreadPoolExecutor(len(CASES)) as threads:
             for job in CASES:
                 cls.played[job] = threads.submit(play, cls.prometheus, job)

@@ -8,6 +8,7 @@ use sendoff_core::{Error, Result};
 use super::properties::Properties;
 use super::topic::check_name;
 use crate::broker_url::BrokerUrl;
+use crate::naming::Naming;
 
 pub(super) const EXAMPLE: &str = "kafka://127.0.0.1:9092";
 
@@ -17,6 +18,9 @@ pub(super) struct Address {
     pub(super) shown: String,
     pub(super) topics: Vec<String>,
     pub(super) group: Option<String>,
+    /// Whether every process of a consumer is active, on the partitions that it is assigned.
+    pub(super) is_shared: bool,
+    pub(super) naming: Naming,
     pub(super) properties: Properties,
 }
 
@@ -43,9 +47,18 @@ impl Address {
         if group.as_ref().is_some_and(|group| group.is_empty() || group.contains('\0')) {
             return Err("`group` needs a name".to_owned());
         }
+        let is_shared = url.parameters.parse("shared")?.unwrap_or(false);
+        let naming = Naming::take(&mut url.parameters)?;
         let slash = if topics.is_empty() { "" } else { "/" };
         let shown = format!("{}://{}{slash}{}", url.scheme, url.hosts(), url.path);
-        Ok(Self { shown, topics, group, properties: Properties::from_url(url, options)? })
+        Ok(Self {
+            shown,
+            topics,
+            group,
+            is_shared,
+            naming,
+            properties: Properties::from_url(url, options)?,
+        })
     }
 }
 

@@ -5,6 +5,7 @@ use std::fmt;
 use sendoff_core::{Error, Result};
 
 use crate::endpoint::Endpoint;
+use crate::naming::Naming;
 use crate::nats::parameters::{self, Files, Parameters};
 use crate::percent;
 
@@ -137,6 +138,10 @@ impl NatsAddress {
     /// Whether to create the stream if it is missing.
     pub(crate) fn create(&self) -> bool {
         self.parameters.create
+    }
+
+    pub(crate) fn naming(&self) -> &Naming {
+        &self.parameters.naming
     }
 
     pub(crate) fn files(&self) -> &Files {

@@ -3,15 +3,18 @@
 use std::path::PathBuf;
 
 use crate::broker_url::{TlsFiles, file};
+use crate::naming::Naming;
 use crate::percent;
 
-const NAMES: [&str; 11] = [
+const NAMES: [&str; 13] = [
     "prefix",
     "create",
     "replicas",
     "domain",
     "discover",
     "tls_first",
+    "id_header",
+    "key_header",
     "credentials",
     "nkey",
     "ca",
@@ -27,6 +30,7 @@ pub(super) struct Parameters {
     pub(super) domain: Option<String>,
     pub(super) seeds_only: bool,
     pub(super) tls_first: bool,
+    pub(super) naming: Naming,
     pub(super) files: Files,
 }
 
@@ -67,7 +71,8 @@ pub(super) fn parse(query: &str, tls: bool, login: bool) -> Result<Parameters, S
             .ok_or_else(|| format!("`{name}` has invalid percent-encoding"))?;
         values[at] = Some(value.into_owned());
     }
-    let [prefix, create, replicas, domain, discover, tls_first, files @ ..] = values;
+    let [prefix, create, replicas, domain, discover, tls_first, id_header, key_header, files @ ..] =
+        values;
     let flag = |name: &str, value: Option<String>, default: bool| {
         let parsed = value.map_or(Ok(default), |value| value.parse());
         parsed.map_err(|_| format!("`{name}` is neither `true` nor `false`"))
@@ -93,6 +98,7 @@ pub(super) fn parse(query: &str, tls: bool, login: bool) -> Result<Parameters, S
         domain,
         seeds_only: !flag("discover", discover, true)?,
         tls_first,
+        naming: Naming::new(id_header, key_header)?,
         files: parse_files(files, tls, login)?,
     })
 }

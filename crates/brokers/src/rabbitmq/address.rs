@@ -10,6 +10,7 @@ use sendoff_core::{Error, Result};
 
 use crate::broker_url::{BrokerUrl, TlsFiles};
 use crate::endpoint::Endpoint;
+use crate::naming::Naming;
 use crate::percent;
 
 pub(super) const EXAMPLE: &str = "amqp://127.0.0.1:5672/shop?exchange=orders";
@@ -17,6 +18,8 @@ pub(super) const EXAMPLE: &str = "amqp://127.0.0.1:5672/shop?exchange=orders";
 /// No RabbitMQ server can be configured to accept more.
 const BODY_BYTES_MAX: usize = 512 << 20;
 const HEARTBEAT_SECONDS: u16 = 10;
+/// RabbitMQ 4's default. AMQP does not tell a client a queue's limit.
+const DELIVERY_LIMIT: i64 = 20;
 
 pub(super) struct Address {
     /// The URL without credentials.
@@ -34,6 +37,9 @@ pub(super) struct Address {
     pub(super) create: bool,
     pub(super) shared: bool,
     pub(super) prefetch: u16,
+    /// How often a quorum queue redelivers a message before it drops it.
+    pub(super) delivery_limit: Option<u64>,
+    pub(super) naming: Naming,
     pub(super) body_bytes_max: usize,
     pub(super) management: Option<BrokerUrl>,
 }
@@ -59,6 +65,11 @@ impl Address {
             .filter_map(|(what, name)| Some(format!("{what}={}", escape(name.as_ref()?.as_str()))))
             .collect();
         let timeout_ms = query.parse("connection_timeout")?.map_or(3_000, NonZeroU32::get);
+
+        // As on the server, a negative limit is none. The queue that `create` makes has none.
+        let create = query.parse("create")?.unwrap_or(false);
+        let delivery_limit = query.parse("delivery_limit")?.or((!create).then_some(DELIVERY_LIMIT));
+
         let address = Self {
             shown: if names.is_empty() { shown } else { format!("{shown}?{}", names.join("&")) },
             endpoints: url.endpoints,
@@ -69,7 +80,9 @@ impl Address {
             exchange: exchange.unwrap_or_default(),
             queue,
             binding_key: binding_key.unwrap_or_else(|| "#".into()),
-            create: query.parse("create")?.unwrap_or(false),
+            create,
+            delivery_limit: delivery_limit.and_then(|limit| limit.try_into().ok()),
+            naming: Naming::take(&mut query)?,
             shared: query.parse("shared")?.unwrap_or(false),
             prefetch: query.parse("prefetch")?.map_or(1_000, NonZeroU16::get),
             body_bytes_max: query

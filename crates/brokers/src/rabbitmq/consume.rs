@@ -9,19 +9,20 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::StreamExt;
+use lapin::message::Delivery;
 use lapin::options::{BasicAckOptions, BasicConsumeOptions, BasicQosOptions};
 use lapin::types::{FieldTable, ShortString};
-use sendoff_core::consumer::{Feed, FeedSubscription, Fetched, Subscription};
+use sendoff_core::consumer::{BrokerBacklog, Feed, FeedSubscription, Fetched, Subscription};
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::{Error, ErrorKind, Result};
 use tokio::time::Instant;
 
 use super::address::{Address, short};
 use super::connection::{Connection, Connector};
-use super::delivery::read_delivery;
+use super::delivery::{delivery_count, read_delivery, source_and_id};
 use super::rejection::explain;
 use super::takeover::Takeover;
-use super::topology::find_queue;
+use super::topology::{find_queue, is_for_one_consumer};
 use crate::lock::lock;
 
 const CONSUMING: &str = "consuming from RabbitMQ";
@@ -29,6 +30,8 @@ const FETCH_WAIT: Duration = Duration::from_secs(1);
 /// After a node fails, a quorum queue needs a moment to elect a leader and requeue our messages.
 /// Until then it can report no consumers, and would give a new one later messages.
 const FAILOVER_WAIT: Duration = Duration::from_secs(4);
+/// The deliveries that are kept in reserve, in case the process dies before it quarantines a message.
+const SPARE_DELIVERIES: u64 = 3;
 
 /// Subscribes to `amqp://HOST/VHOST?queue=NAME`. The queue defaults to the consumer's name. It
 /// connects on first use, and waits while the queue has another consumer unless `shared=true`.
@@ -64,6 +67,7 @@ struct Member {
     connection: Connection,
     channel: lapin::Channel,
     deliveries: tokio::sync::Mutex<lapin::Consumer>,
+    unacknowledged: AtomicU64,
     generation: u64,
 }
 
@@ -149,7 +153,9 @@ impl QueueFeed {
         };
         let (channel, deliveries) = connector.within(CONSUMING, consume).await?;
         let generation = self.joins.fetch_add(1, Ordering::Relaxed);
-        let member = Arc::new(Member { connection, channel, deliveries, generation });
+        let unacknowledged = AtomicU64::new(0);
+        let member =
+            Arc::new(Member { connection, channel, deliveries, unacknowledged, generation });
         *lock(&self.member) = Some(Arc::clone(&member));
         Ok(member)
     }
@@ -166,13 +172,40 @@ impl QueueFeed {
                     .advice("check that the queue exists and its node is up"));
             }
         };
-        let read = |delivery: lapin::Result<lapin::message::Delivery>| {
-            let delivery = delivery.map_err(|error| explain(CONSUMING, &error))?;
-            let handle = Handle { generation: member.generation, tag: delivery.delivery_tag };
-            let times = 1 + u64::from(delivery.redelivered);
-            Ok(Fetched::new(handle, read_delivery(self.queue.as_str(), delivery)?).delivered(times))
+        member.unacknowledged.fetch_add(batch.len() as u64, Ordering::Relaxed);
+
+        let read = |delivery: lapin::Result<Delivery>| {
+            self.read(member, delivery.map_err(|error| explain(CONSUMING, &error))?)
         };
         batch.into_iter().map(read).collect()
+    }
+
+    fn read(&self, member: &Member, delivery: Delivery) -> Result<Fetched<Handle>> {
+        let address = &self.connector.address;
+        let handle = Handle { generation: member.generation, tag: delivery.delivery_tag };
+        let counted = delivery_count(&delivery).unwrap_or(0);
+        let earlier_deliveries = counted.max(delivery.redelivered.into());
+
+        let is_foreign = source_and_id(&delivery).is_none();
+        let content = read_delivery(self.queue.as_str(), delivery)?;
+        let content = if is_foreign { address.naming.apply(content) } else { content };
+
+        let is_near = |limit: u64| counted >= limit - SPARE_DELIVERIES.min(limit / 2);
+        let mut fetched =
+            Fetched::new(handle, content).delivered(earlier_deliveries.saturating_add(1));
+        fetched.is_last_chance = address.delivery_limit.is_some_and(is_near);
+        Ok(fetched)
+    }
+
+    async fn warn_unless_shared(&self, connection: &Connection) {
+        let check = is_for_one_consumer(&connection.amqp, &self.queue);
+        if self.connector.within(CONSUMING, check).await.unwrap_or(false) {
+            tracing::warn!(
+                queue = self.queue.as_str(),
+                "the queue gives all messages to one consumer, despite shared=true; to share the \
+                 work, have it created from a URL with both create=true and shared=true"
+            );
+        }
     }
 }
 
@@ -198,6 +231,7 @@ impl Feed for QueueFeed {
 
     async fn acknowledge(&self, handle: &Handle) -> Result<()> {
         let Some(member) = self.owner(handle) else { return Ok(()) };
+        member.unacknowledged.fetch_sub(1, Ordering::Relaxed);
         let ack = member.channel.basic_ack(handle.tag, BasicAckOptions::default());
         // Repeating an ack that did arrive is a protocol error, so start over instead.
         self.connector.within(CONSUMING, ack).await.inspect_err(|_| member.connection.abort())
@@ -216,8 +250,22 @@ impl Feed for QueueFeed {
         let connection = self.connector.connect().await?;
         let found = find_queue(&connection.amqp, &self.queue);
         let found = self.connector.within(CONSUMING, found).await;
+        if found.is_ok() && self.connector.address.shared {
+            self.warn_unless_shared(&connection).await;
+        }
         connection.close().await;
         found.map(|_| None)
+    }
+
+    async fn backlog(&self) -> Result<BrokerBacklog> {
+        let Some(member) = self.member() else { return Ok(BrokerBacklog::default()) };
+
+        // It has a channel of its own, because a refusal would close that of the deliveries.
+        let find = find_queue(&member.connection.amqp, &self.queue);
+        let ready = self.connector.within(CONSUMING, find).await?.message_count();
+
+        let unacknowledged = member.unacknowledged.load(Ordering::Relaxed);
+        Ok(BrokerBacklog::of(unacknowledged.saturating_add(ready.into())))
     }
 
     fn is_current(&self, handle: &Handle) -> bool {

@@ -109,6 +109,14 @@ pub(super) fn source_and_id(delivery: &Delivery) -> Option<(&[u8], &[u8])> {
     text(wire::SOURCE).zip(text(wire::ID))
 }
 
+/// How often a quorum queue has delivered the message before. A classic queue does not count.
+pub(super) fn delivery_count(delivery: &Delivery) -> Option<u64> {
+    // On a first delivery, the header is a copy from a message that someone published again.
+    let headers = delivery.properties.headers().as_ref().filter(|_| delivery.redelivered)?;
+    let count = scalar(headers.inner().get("x-delivery-count")?)?;
+    std::str::from_utf8(&count).ok()?.parse().ok()
+}
+
 /// Decodes a delivery from `queue`.
 ///
 /// For another producer's message, the source is its `app_id` and the topic its routing key, or else

@@ -29,11 +29,7 @@ pub(super) async fn declare(amqp: &Connection, address: &Address) -> lapin::Resu
     let Some(queue) = queue else { return Ok(()) };
     let channel = amqp.create_channel().await?;
     if !exists(find_queue(amqp, queue).await)? {
-        let mut arguments = FieldTable::default();
-        arguments.insert("x-queue-type".into(), AMQPValue::LongString("quorum".into()));
-        arguments.insert("x-single-active-consumer".into(), AMQPValue::Boolean(!shared));
-        // RabbitMQ 4 drops a message after 20 deliveries by default; 3.x has no "unlimited".
-        arguments.insert("x-delivery-limit".into(), AMQPValue::LongInt(i32::MAX));
+        let arguments = queue_arguments(*shared);
         channel.queue_declare(queue.clone(), QueueDeclareOptions::durable(), arguments).await?;
         tracing::info!(target = address.shown, "created the queue");
     }
@@ -44,6 +40,26 @@ pub(super) async fn declare(amqp: &Connection, address: &Address) -> lapin::Resu
     channel
         .queue_bind(queue.clone(), exchange.clone(), binding_key.clone(), options, arguments)
         .await
+}
+
+fn queue_arguments(is_shared: bool) -> FieldTable {
+    let mut arguments = FieldTable::default();
+    arguments.insert("x-queue-type".into(), AMQPValue::LongString("quorum".into()));
+    arguments.insert("x-single-active-consumer".into(), AMQPValue::Boolean(!is_shared));
+    // RabbitMQ 4 drops a message after 20 deliveries by default; 3.x has no "unlimited".
+    arguments.insert("x-delivery-limit".into(), AMQPValue::LongInt(i32::MAX));
+    arguments
+}
+
+/// Whether an existing queue is one that `create` made without `shared`. AMQP does not show a
+/// queue's arguments, but declaring it again succeeds only with the same ones.
+pub(super) async fn is_for_one_consumer(
+    amqp: &Connection,
+    queue: &ShortString,
+) -> lapin::Result<bool> {
+    let channel = amqp.create_channel().await?;
+    let options = QueueDeclareOptions::durable();
+    Ok(channel.queue_declare(queue.clone(), options, queue_arguments(false)).await.is_ok())
 }
 
 /// Declares again every `interval`. The server never tells a consumer that its binding is gone, nor

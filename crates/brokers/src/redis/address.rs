@@ -9,6 +9,7 @@ use sendoff_core::{Error, Result};
 
 use crate::broker_url::{BrokerUrl, Parameters, TlsFiles};
 use crate::endpoint::Endpoint;
+use crate::naming::Naming;
 use crate::percent;
 
 pub(super) const EXAMPLE: &str = "redis://127.0.0.1:6379";
@@ -31,6 +32,7 @@ pub(super) struct Address {
     pub(super) wait_replicas: u16,
     pub(super) max_bytes: Option<NonZeroUsize>,
     pub(super) group: Option<String>,
+    pub(super) naming: Naming,
     pub(super) ack_wait: Duration,
     pub(super) connect_timeout: Duration,
 }
@@ -106,6 +108,7 @@ impl Address {
             wait_replicas: parameters.parse("wait_replicas")?.unwrap_or(0),
             max_bytes: parameters.parse("max_bytes")?,
             group: name(parameters, "group")?,
+            naming: Naming::take(parameters)?,
             ack_wait: duration(parameters, "ack_wait", "15s")?,
             connect_timeout: duration(parameters, "connect_timeout", "2s")?,
         };

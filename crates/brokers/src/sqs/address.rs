@@ -1,9 +1,12 @@
-//! Parses `sqs://REGION/[ACCOUNT/]QUEUE`.
+//! Parses `sqs://REGION/[ACCOUNT/]QUEUE[?parameters]`.
 
 use std::fmt;
 use std::str::FromStr;
 
 use sendoff_core::{Error, Result};
+
+use crate::broker_url::Parameters;
+use crate::naming::Naming;
 
 /// A queue's region, account and name.
 ///
@@ -17,6 +20,7 @@ pub struct SqsAddress {
     region: String,
     account: Option<String>,
     queue: String,
+    pub(super) naming: Naming,
 }
 
 impl SqsAddress {
@@ -69,6 +73,11 @@ impl FromStr for SqsAddress {
         let Some(rest) = url.strip_prefix("sqs://") else {
             return refuse("it does not begin with sqs://");
         };
+        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let naming = match parse_query(query) {
+            Ok(naming) => naming,
+            Err(reason) => return refuse(&reason),
+        };
         let parts: Vec<&str> = rest.split('/').collect();
         let (region, account, queue) = match parts.as_slice() {
             [region, queue] => (*region, None, *queue),
@@ -89,8 +98,14 @@ impl FromStr for SqsAddress {
         if name.is_empty() || queue.len() > 80 || !name.chars().all(plain) {
             return refuse("the queue name must be 1 to 80 letters, digits, `-` or `_`");
         }
-        Ok(Self { region: region.to_owned(), account, queue: queue.to_owned() })
+        Ok(Self { region: region.to_owned(), account, queue: queue.to_owned(), naming })
     }
+}
+
+fn parse_query(query: &str) -> Result<Naming, String> {
+    let mut parameters = Parameters::from_query(query)?;
+    let naming = Naming::take(&mut parameters)?;
+    parameters.finish().map(|()| naming)
 }
 
 #[cfg(test)]

@@ -9,6 +9,8 @@ use sendoff_core::time::Timestamp;
 
 /// The delay after a 429 that requests none.
 const DEFAULT_WAIT: Duration = Duration::from_secs(1);
+/// The delay after a 425 that requests none.
+const POSTPONE_DEFAULT: Duration = Duration::from_secs(10);
 
 /// What a response status means for the publish.
 #[derive(Debug, PartialEq, Eq)]
@@ -61,7 +63,8 @@ pub(super) fn read(
         426 => target_failure("the receiver does not accept HTTP/1.1; correct the address"),
         // From nginx.
         495 | 496 => target_failure("check the client certificate"),
-        408 | 425 => failed(),
+        408 => failed(),
+        425 => postponed(asked.unwrap_or(POSTPONE_DEFAULT), shown),
         429 => throttled(asked.unwrap_or(DEFAULT_WAIT)),
         410 => target_failure(
             "the endpoint no longer exists; pause or remove the target, or correct its address",
@@ -90,6 +93,14 @@ pub(super) fn read(
         },
         _ => failed(),
     }
+}
+
+/// Unlike a 429, a 425 delays only its own message and key.
+fn postponed(wait: Duration, shown: &str) -> Disposition {
+    let wait = wait.max(DEFAULT_WAIT);
+    let detail =
+        format!("{shown} answered {}; retrying after {wait:?}", named(StatusCode::TOO_EARLY));
+    Disposition::Refused(PublishError::new(PublishClass::Postponed { wait }, detail))
 }
 
 /// Formats a status with its standard reason phrase, never the receiver's.
@@ -144,13 +155,15 @@ mod tests {
                     "everything"
                 }
                 429 => "wait 1",
-                408 | 425 => "failed",
+                408 => "failed",
+                425 => "postponed { wait: 10s }",
                 402..=499 => "permanent",
                 502 | 504 | 520..=524 => "lost",
                 _ => "failed",
             };
             assert_eq!(class(status, None), expected, "{status}");
         }
+        assert_eq!(class(425, Some("7")), "postponed { wait: 7s }");
         assert_eq!(class(429, Some("7")), "wait 7");
         assert_eq!(class(503, Some("7")), "wait 7");
         assert_eq!(class(503, Some("soon")), "everything");

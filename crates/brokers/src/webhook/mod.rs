@@ -43,7 +43,8 @@
 //! | Redirect not followed, 400, 401, 403, 404, 405, 407, 410, 421, 426, 495, 496, 503 | `Unreachable`, or `Failed` after consecutive rejections of one message (3, doubling until a success). See [`sendoff_core::PublishError::ambiguous`] |
 //! | 429, or 503 with `Retry-After` | `Throttled` for the requested time, from 1 s (the default) to 1 h |
 //! | 502, 504, 520 to 524 | `Lost`: a gateway responded, so the outcome is unknown |
-//! | 408, 425, other 5xx | `Failed` |
+//! | 425 | `Postponed` for `Retry-After`, or ten seconds |
+//! | 408, other 5xx | `Failed` |
 //! | 413 | `TooLarge` |
 //! | Other 4xx | `Permanent` |
 //! | Connection closed mid-request, or invalid HTTP response | `Lost` |

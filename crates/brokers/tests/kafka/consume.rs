@@ -66,7 +66,7 @@ pub(super) async fn receive(subscription: &dyn Subscription, count: usize) -> Ve
     all
 }
 
-fn id(delivery: &Delivery) -> usize {
+pub(super) fn id(delivery: &Delivery) -> usize {
     decoded(delivery.content.clone()).id().parse().unwrap()
 }
 
@@ -229,4 +229,16 @@ async fn a_subscription_outlasts_a_missing_topic_and_an_outage() {
     publisher.publish(&topic.message(7)).await.unwrap();
     proxy.resume();
     assert_eq!(id(&receive(&*subscription, 1).await[0]), 7);
+}
+
+#[tokio::test]
+async fn a_header_can_give_another_producers_id() {
+    let topic = Topic::new(1, &[]);
+    let event = r#"[["ce_specversion","1.0"],["ce_id","7"],["ce_source","/bank"]]"#;
+    let message = topic.draft("1").header(kafka::HEADERS, event).build().unwrap();
+    topic.open("").publish(&message).await.unwrap();
+
+    let subscription = member(&topic, "id_header=ce_id");
+    let received = decoded(receive(&*subscription, 1).await.remove(0).content);
+    assert_eq!((received.source(), received.id()), ("/bank", "7"));
 }

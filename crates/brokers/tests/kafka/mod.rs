@@ -9,6 +9,7 @@ mod consume;
 mod failures;
 mod issuer;
 mod login;
+mod losses;
 mod quota;
 mod settings;
 mod suite;

@@ -137,3 +137,30 @@ async fn a_message_with_binary_names_is_undecodable_and_does_not_stop_the_next()
     }
     assert_eq!(decoded(next(&subscription).await.content).id(), "4");
 }
+
+#[tokio::test]
+async fn the_last_chance_comes_before_the_delivery_limit() {
+    let host = host_with_queue("quorum", "#");
+    publisher(&host.url(), "").publish(&message("t", 1)).await.unwrap();
+    let subscription = subscribe(&host.url(), "delivery_limit=4");
+
+    for expected in [(1, false), (2, false), (3, true)] {
+        let delivery = next(&subscription).await;
+        assert_eq!((delivery.delivered, subscription.is_last_chance(&delivery)), expected);
+        assert_eq!(subscription.backlog().await.unwrap().messages, Some(1));
+        subscription.release().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn headers_can_give_another_producers_id_and_key() {
+    let host = host_with_queue("classic", "#");
+    let mut headers = FieldTable::default();
+    headers.insert("event".into(), AMQPValue::LongInt(7));
+    headers.insert("customer".into(), AMQPValue::LongString("ada".into()));
+    publish_raw(&host, BasicProperties::default().with_headers(headers), b"x").await;
+
+    let subscription = subscribe(&host.url(), "id_header=event&key_header=customer");
+    let received = decoded(next(&subscription).await.content);
+    assert_eq!((received.id(), received.key()), ("7", Some("ada")));
+}

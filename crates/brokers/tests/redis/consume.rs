@@ -121,3 +121,20 @@ async fn a_server_out_of_memory_can_be_drained() {
         assert_eq!(subscription.outstanding().await.unwrap().messages, 0);
     }
 }
+
+#[tokio::test]
+async fn the_backlog_has_pending_and_unread_entries() {
+    let (_server, url) = filled(4);
+    let subscription = subscribe(&url);
+    assert_eq!(subscription.backlog().await.unwrap().messages, Some(4));
+
+    subscription.acknowledge(&take(&subscription, 2).await[0].receipt).await.unwrap();
+    assert_eq!(subscription.backlog().await.unwrap().messages, Some(3));
+}
+
+#[tokio::test]
+async fn a_field_can_give_another_producers_id() {
+    let (server, url) = filled(0);
+    run(&server, "XADD t 1-0 body x event 7");
+    assert_eq!(seen(&take(&subscribe(&format!("{url}&id_header=event")), 1).await), [("7", 1)]);
+}

@@ -88,6 +88,7 @@ async fn acknowledging_deletes_and_giving_back_redelivers() {
     fixture.send("one").await;
     let first = fixture.next(TIMEOUT).await.unwrap();
     assert_eq!((body(&first), first.delivered), (b"one".as_slice(), 1));
+    assert_eq!(fixture.subscription.backlog().await.unwrap().messages, Some(1));
     assert_eq!(fixture.subscription.outstanding().await.unwrap().messages, 1);
     fixture.subscription.give_back(&first.receipt, Duration::ZERO).await.unwrap();
     let again = fixture.next(TIMEOUT).await.unwrap();

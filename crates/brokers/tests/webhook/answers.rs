@@ -36,7 +36,8 @@ async fn every_status_has_the_class_that_the_reference_says() {
                 PublishClass::Unreachable
             }
             429 => PublishClass::Throttled { wait: Duration::from_secs(1) },
-            408 | 425 => PublishClass::Failed,
+            408 => PublishClass::Failed,
+            425 => PublishClass::Postponed { wait: Duration::from_secs(10) },
             413 => PublishClass::TooLarge,
             402..500 => PublishClass::Permanent,
             502 | 504 | 520..=524 => PublishClass::Lost,

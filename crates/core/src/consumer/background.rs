@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 
-use super::{ConsumerStore, KeyOrder, Parts};
-use crate::inbox::{Claim, ConsumerName, Requeued};
+use super::lease::Lease;
+use super::{ConsumerStore, KeyOrder, Parts, backlog};
+use crate::inbox::{ConsumerName, Requeued};
 use crate::time::Clock;
 
-/// The claim id of the consumer's lease. The reserved prefix keeps it apart from users' claim ids.
-const LEASE_ID: &str = "$sendoff.consumer";
 /// The maximum number of requeued messages read per poll.
 const REQUEUED_MAX: u32 = 100;
 const SWEEP_EVERY: Duration = Duration::from_secs(60);
@@ -42,13 +41,19 @@ impl Background {
             name: parts.name.clone(),
             store: Arc::clone(&parts.store),
             clock: parts.clock.clone(),
-            claims: parts.settings.order == KeyOrder::Kept,
-            lease: parts.settings.lease,
+            lease: (parts.settings.order == KeyOrder::Kept).then(|| Lease::of(parts)),
+            lease_duration: parts.settings.lease,
             poll: parts.settings.requeue_poll,
-            claim: None,
             until,
         };
-        let task = tokio::spawn(worker.run(found, stopped));
+        let watch_backlog = backlog::watch(Arc::clone(&parts.subscription), parts.progress.clone());
+        let task = tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                () = worker.run(found, stopped) => {}
+                () = watch_backlog => {}
+            }
+        });
         Self { task, lease_until, requeued, stop: Some(stop) }
     }
 
@@ -66,10 +71,10 @@ struct Worker {
     name: ConsumerName,
     store: Arc<dyn ConsumerStore>,
     clock: Clock,
-    claims: bool,
-    lease: Duration,
+    /// `None` without key order, where every process acts as the owner.
+    lease: Option<Lease>,
+    lease_duration: Duration,
     poll: Duration,
-    claim: Option<Claim>,
     until: watch::Sender<Duration>,
 }
 
@@ -84,13 +89,13 @@ impl Worker {
             _ = stopped => {}
         }
         self.until.send_replace(Duration::ZERO);
-        if let Some(claim) = self.claim.take() {
-            let _ = self.store.release(&claim).await;
+        if let Some(lease) = self.lease {
+            lease.release().await;
         }
     }
 
     async fn run_loop(&mut self, found: mpsc::Sender<Vec<Requeued>>) {
-        let renew_every = self.lease / 3;
+        let renew_every = self.lease_duration / 3;
         let mut renew = tokio::time::interval(renew_every);
         let mut poll_timer = tokio::time::interval(self.poll);
         let mut sweep = tokio::time::interval(SWEEP_EVERY);
@@ -115,28 +120,18 @@ impl Worker {
 
     /// Acquires or renews the lease. Its duration is counted from before the request.
     async fn renew(&mut self) {
-        if !self.claims {
+        let Some(lease) = &mut self.lease else {
             self.until.send_replace(Duration::MAX);
             return;
-        }
-        let asked = self.clock.since_boot();
-        let acquired = match &self.claim {
-            Some(claim) => self.store.extend(claim, self.lease).await,
-            None => match self.store.claim(&self.name, LEASE_ID, self.lease).await {
-                Ok(claim) => {
-                    self.claim = claim;
-                    Ok(self.claim.is_some())
-                }
-                Err(error) => Err(error),
-            },
         };
-        match acquired {
-            Ok(true) => {
-                self.until.send_replace(asked + self.lease);
-            }
-            Ok(false) => {
-                self.claim = None;
-                self.until.send_replace(Duration::ZERO);
+
+        let expiry = self.clock.since_boot() + self.lease_duration;
+        match lease.renew().await {
+            Ok(is_held) => {
+                self.until.send_replace(if is_held { expiry } else { Duration::ZERO });
+                if let Err(error) = lease.compare_addresses().await {
+                    tracing::debug!(%error, "failed to compare the consumer's URL with its owner's");
+                }
             }
             // A lease that is already held stays valid until it expires.
             Err(error) => {

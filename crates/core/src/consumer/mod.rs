@@ -8,17 +8,21 @@
 //!   ([`HandlerError::permanent`]) is quarantined in the store and not redelivered.
 //! - Messages with the same key are applied in order, and a failed one holds back the rest. After a
 //!   start or reconnect, the consumer first waits for all outstanding deliveries.
-//! - With [`KeyOrder::Kept`], one process holds a lease in the store and the others stand by.
+//! - With [`KeyOrder::Kept`], one process holds a lease in the store and the others stand by, unless
+//!   the broker [divides the keys](Subscription::divides_keys) among them.
 //! - The broker's acknowledgement deadline is extended while a message is queued or being handled.
 //!
 //! Brokers implement [`Subscription`] or [`Feed`], and database drivers implement [`Step`].
 
 mod alias;
 mod background;
+mod backlog;
 mod crashes;
+mod default_source;
 mod engine;
 mod feed;
 mod isolation;
+mod lease;
 mod outage;
 mod port;
 mod progress;
@@ -38,7 +42,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 pub use feed::{Feed, FeedSubscription, Fetched};
 pub use isolation::Isolation;
-pub use port::{Delivery, DeliveryContent, Outstanding, Receipt, Subscription};
+pub use port::{BrokerBacklog, Delivery, DeliveryContent, Outstanding, Receipt, Subscription};
 pub use progress::{ConsumerProgress, ConsumerStatus};
 pub use settings::{ConsumerSettings, KeyOrder};
 pub use step::{DeliveryClaim, Handled, HandlerError, Handling, Step, StepError};

@@ -88,6 +88,51 @@ pub trait Subscription: fmt::Debug + Send + Sync + 'static {
     async fn release(&self) -> Result<()> {
         Ok(())
     }
+
+    /// Whether the broker's delivery limit is about to drop this message. Unless it can be handled
+    /// now, the consumer then quarantines it.
+    fn is_last_chance(&self, _delivery: &Delivery) -> bool {
+        false
+    }
+
+    /// Whether the broker divides the keys among the processes, so that all can be active.
+    fn divides_keys(&self) -> bool {
+        false
+    }
+
+    /// With [`Self::divides_keys`], forgets the deliveries that now belong to another process, and
+    /// returns their positions. With a message, it must return all later ones of its key.
+    fn take_revoked(&self) -> Vec<u64> {
+        Vec::new()
+    }
+
+    /// Describes the backlog, for monitoring. It runs beside the other methods, and must not join.
+    ///
+    /// # Errors
+    /// If the broker fails.
+    async fn backlog(&self) -> Result<BrokerBacklog> {
+        Ok(BrokerBacklog::default())
+    }
+}
+
+/// What a broker holds for a subscription.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BrokerBacklog {
+    /// The messages that have not been acknowledged, if the broker can tell.
+    pub messages: Option<u64>,
+    /// The messages that the broker deleted unread, since the subscription was created.
+    pub deleted: u64,
+    /// Why some messages cannot arrive until a person acts.
+    pub stall: Option<String>,
+}
+
+impl BrokerBacklog {
+    /// A backlog of this many messages.
+    #[must_use]
+    pub fn of(messages: u64) -> Self {
+        Self { messages: Some(messages), ..Self::default() }
+    }
 }
 
 /// A broker's delivered but unacknowledged messages.

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::{ConsumerCounters, ConsumerReadiness};
+use super::{BrokerBacklog, ConsumerCounters, ConsumerReadiness};
 use crate::time::Timestamp;
 
 /// A handle to a consumer's state. Clones share it.
@@ -35,6 +35,10 @@ pub struct ConsumerStatus {
     pub outage: Option<String>,
     /// The time and description of the latest failed attempt that is retried.
     pub last_failure: Option<(Timestamp, String)>,
+    /// The latest error of an ongoing failure to start, or to read from the broker.
+    pub broker_outage: Option<String>,
+    /// What the broker last reported to this process, while it was active.
+    pub backlog: BrokerBacklog,
 }
 
 impl ConsumerProgress {

@@ -45,6 +45,18 @@ struct Buffered {
     turn: u64,
 }
 
+impl Buffered {
+    fn to_work(&self, position: Position) -> Work {
+        Work {
+            position,
+            message: Arc::clone(&self.message),
+            undecodable: self.undecodable.clone(),
+            failures: self.failures,
+            suspect: self.suspect,
+        }
+    }
+}
+
 #[derive(Debug)]
 enum Slot {
     Buffered(Buffered),
@@ -80,6 +92,10 @@ pub(super) struct KeyQueues {
     buffered: usize,
     bytes: usize,
     running: usize,
+    /// Messages that the broker may not deliver again, and that must therefore never be returned.
+    last_chances: BTreeSet<Position>,
+    /// Running messages that now belong to another process.
+    revoked: BTreeSet<Position>,
 }
 
 impl KeyQueues {
@@ -264,18 +280,56 @@ impl KeyQueues {
         };
         buffered.running = true;
         self.running += 1;
-        Some(Work {
-            position,
-            message: Arc::clone(&buffered.message),
-            undecodable: buffered.undecodable.clone(),
-            failures: buffered.failures,
-            suspect: buffered.suspect,
-        })
+        Some(buffered.to_work(position))
+    }
+
+    pub(super) fn mark_last_chance(&mut self, position: Position) {
+        self.last_chances.insert(position);
+    }
+
+    pub(super) fn newest_last_chance(&self) -> Option<Position> {
+        self.last_chances.last().copied()
+    }
+
+    /// The deliveries in this message's queue, up to the newest that has had its last chance.
+    pub(super) fn endangered(&self, position: Position) -> Vec<Work> {
+        let queue = self.keys.get(&position).and_then(|key| self.queues.get(key));
+        let Some(queue) = queue.filter(|_| !self.last_chances.is_empty()) else {
+            return Vec::new();
+        };
+        let Some(newest) = queue.keys().rfind(|other| self.last_chances.contains(other)) else {
+            return Vec::new();
+        };
+
+        let to_work = |(position, slot): (&Position, &Slot)| match slot {
+            Slot::Buffered(buffered) => Some(buffered.to_work(*position)),
+            Slot::Returned { .. } => None,
+        };
+        queue.range(Position::Broker(0)..=*newest).filter_map(to_work).collect()
+    }
+
+    /// Drops a message that now belongs to another process. A running one blocks its key until it ends.
+    pub(super) fn revoke(&mut self, position: Position) {
+        if matches!(self.slot(position), Some(Slot::Buffered(buffered)) if buffered.running) {
+            self.revoked.insert(position);
+        } else {
+            self.settle(position);
+        }
+    }
+
+    pub(super) fn is_revoked(&self, position: Position) -> bool {
+        self.revoked.contains(&position)
+    }
+
+    pub(super) fn contains(&self, position: Position) -> bool {
+        self.keys.contains_key(&position)
     }
 
     /// Removes a settled message from its queue. Returns its latest receipt.
     pub(super) fn settle(&mut self, position: Position) -> Option<Receipt> {
         let key = self.keys.remove(&position)?;
+        self.last_chances.remove(&position);
+        self.revoked.remove(&position);
         self.unready(&key);
         let queue = self.queues.get_mut(&key)?;
         let slot = queue.remove(&position);
@@ -350,7 +404,8 @@ impl KeyQueues {
             }
             _ => None,
         };
-        let idle: BTreeSet<_> = self.keys.keys().filter_map(idle).collect();
+        let returnable = self.keys.keys().filter(|position| !self.last_chances.contains(position));
+        let idle: BTreeSet<_> = returnable.filter_map(idle).collect();
         idle.into_iter().rev().take(max).map(|(_, _, position)| position).collect()
     }
 

@@ -1,6 +1,7 @@
 //! Applies the relay's [rule for suspects](Suspects) to a handler that publishes its messages.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use tokio::time::Instant;
 
@@ -54,6 +55,11 @@ impl Receiver {
         self.suspects.forget(position);
         self.failing.remove(&position);
         self.state = State::Up;
+    }
+
+    /// Keeps a message in memory from being retried for this long.
+    pub(super) fn delay(&mut self, position: Position, wait: Duration) {
+        self.failing.entry(position).or_default().retry_at = Some(Instant::now() + wait);
     }
 
     /// Judges a failed publish. After a strike, the message is not due until its backoff ends.

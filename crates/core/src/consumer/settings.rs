@@ -44,7 +44,7 @@ pub struct ConsumerSettings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum KeyOrder {
     /// A message waits until earlier ones with its key are applied or quarantined. One process per
-    /// consumer name is active; the others stand by.
+    /// consumer name is active; the others stand by. With `shared=true` on Kafka, all are active.
     #[default]
     Kept,
     /// Messages are applied in any order, by any number of processes.

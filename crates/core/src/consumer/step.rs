@@ -170,8 +170,8 @@ impl HandlerError {
         Self(cause.into())
     }
 
-    /// Has a [`Worker`](crate::Worker) retry the message after `wait`, at most a day, without counting an
-    /// attempt. [`Self::unavailable`] pauses the whole subscriber instead.
+    /// Retries the message after `wait`, without counting an attempt. The wait is capped at an hour, or in
+    /// a [`Worker`](crate::Worker) at a day. [`Self::unavailable`] pauses all messages instead.
     #[must_use]
     pub fn retry_after(wait: Duration) -> Self {
         Self::unpublished(PublishError::new(

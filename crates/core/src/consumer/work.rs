@@ -18,6 +18,8 @@ use crate::text::counted;
 
 /// Timeout for checking whether the store responds at all.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Keeps a handler that always asks for an immediate retry from spinning.
+const DELAY_MIN: Duration = Duration::from_millis(100);
 
 /// The result of handling a message.
 #[derive(Debug)]
@@ -43,6 +45,32 @@ pub(super) enum End {
     Postponed(String, Duration),
     /// The handler failed to publish it, which may or may not count as an attempt.
     Unpublished(String, PublishError),
+    /// The handler asked for a later attempt. Only the message's key waits.
+    Delayed(String, Duration),
+}
+
+impl End {
+    /// Why the message remains, if it does.
+    pub(super) fn error(&self) -> Option<&str> {
+        match self {
+            Self::Handled(_) | Self::Quarantined => None,
+            Self::Failed(error)
+            | Self::StoreFailed(error)
+            | Self::Unavailable(error)
+            | Self::Postponed(error, _)
+            | Self::Unpublished(error, _)
+            | Self::Delayed(error, _) => Some(error),
+        }
+    }
+
+    fn of_publish(text: String, cause: &PublishError) -> Self {
+        match cause.class() {
+            PublishClass::Postponed { wait } => {
+                Self::Delayed(text, wait.clamp(DELAY_MIN, PublishClass::DELAY_MAX))
+            }
+            _ => Self::Unpublished(text, cause.clone()),
+        }
+    }
 }
 
 /// The state shared by all handler tasks.
@@ -81,6 +109,16 @@ impl Executor {
         Ended { work, started_at, end }
     }
 
+    /// Quarantines a message before the broker's delivery limit drops it.
+    pub(super) async fn rescue(&self, work: &Work, cause: &str) -> End {
+        if work.undecodable.is_some() {
+            return self.handle(work).await;
+        }
+
+        let error = format!("the broker's delivery limit would have dropped it: {cause}");
+        self.send_to_quarantine(work, QuarantineReason::Attempts, error).await
+    }
+
     async fn handle(&self, work: &Work) -> End {
         if let Some(error) = &work.undecodable {
             return self
@@ -116,7 +154,7 @@ impl Executor {
             Ok(Err(StepError::Handler(error))) => {
                 let text = clean_error(&error.to_string());
                 match (error.publish_error(), error.pause()) {
-                    (Some(cause), _) => End::Unpublished(text, cause.clone()),
+                    (Some(cause), _) => End::of_publish(text, cause),
                     (None, Some(pause)) => End::Postponed(text, pause.min(PublishClass::DELAY_MAX)),
                     (None, None) => self.failed(work, error.to_string()).await,
                 }

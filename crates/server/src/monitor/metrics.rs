@@ -246,7 +246,7 @@ const OF_SLOT: [OfSlot; 4] = [
 
 type OfConsumer = (Metric, fn(&ConsumerStatus) -> u64);
 
-const OF_CONSUMER: [OfConsumer; 10] = [
+const OF_CONSUMER: [OfConsumer; 11] = [
     (
         counter("sendoff_consumer_messages_handled_total", "Messages that the handler accepted."),
         |c| c.counters.handled + c.counters.repeats,
@@ -291,7 +291,13 @@ const OF_CONSUMER: [OfConsumer; 10] = [
     }),
     (gauge("sendoff_consumer_messages_in_flight", "Messages being handled."), |c| c.running),
     (gauge("sendoff_consumer_messages_buffered", "Messages in memory."), |c| c.buffered),
+    (gauge("sendoff_consumer_stalled", "1 while some messages cannot arrive, else 0."), |c| {
+        c.backlog.stall.is_some().into()
+    }),
 ];
+
+const CONSUMER_LAG: Metric =
+    gauge("sendoff_consumer_lag_messages", "Messages that the broker holds for this process.");
 
 /// Which of the optional relay metrics have a value.
 #[derive(Debug, Clone, Copy)]
@@ -334,6 +340,11 @@ pub(super) fn relay(
 pub(super) fn consumer(page: &mut Page, status: &ConsumerStatus) {
     for (metric, of) in &OF_CONSUMER {
         page.count(metric, &[("consumer", &status.name)], of(status));
+    }
+
+    page.head(&CONSUMER_LAG);
+    if let Some(messages) = status.backlog.messages {
+        page.count(&CONSUMER_LAG, &[("consumer", &status.name)], messages);
     }
 }
 

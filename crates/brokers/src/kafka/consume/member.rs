@@ -1,26 +1,32 @@
 //! A thread that polls librdkafka's consumer into a small buffer. It keeps polling while handlers
 //! are stuck, so that the member stays in its group and answers rebalances.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
 use rdkafka::client::OAuthToken;
 use rdkafka::config::RDKafkaLogLevel;
+use rdkafka::consumer::base_consumer::PartitionQueue;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, Rebalance};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::message::BorrowedMessage;
 use rdkafka::{ClientConfig, ClientContext, Message, Timestamp, TopicPartitionList};
-use sendoff_core::consumer::{DeliveryContent, Fetched};
+use sendoff_core::consumer::{BrokerBacklog, DeliveryContent, Fetched};
 use sendoff_core::{Error, ErrorKind, Result};
 use tokio::sync::{Notify, SetOnce};
 
-use super::offsets::{Offsets, Position};
+use super::backlog::{self, Resets};
+use super::corruption::{self, is_corruption};
+use super::offsets::{Offsets, Partition, Position, list_of, partitions_in};
+use super::start;
 use crate::kafka::address::Address;
 use crate::kafka::diagnosis::{Diagnosis, check_config, code, setup_failed};
 use crate::kafka::record::read_delivery;
 use crate::kafka::topic::{is_missing, unusable};
 use crate::lock::lock;
+use crate::naming::Naming;
 
 const POLL: Duration = Duration::from_millis(50);
 const FETCH_WAIT: Duration = Duration::from_secs(1);
@@ -31,6 +37,20 @@ const BYTES_MAX: usize = 4 << 20;
 /// Kafka does not count deliveries. This many records of the backlog are treated as redelivered,
 /// so that the consumer notices one that crashes the process.
 const SUSPECTS: usize = 1_000;
+const MEASURE_EVERY: Duration = Duration::from_secs(4);
+
+/// What a subscription's members pass on to their successors.
+#[derive(Default)]
+pub(super) struct History {
+    has_met_corruption: AtomicBool,
+    deleted: AtomicU64,
+}
+
+impl History {
+    pub(super) fn deleted(&self) -> u64 {
+        self.deleted.load(Ordering::Relaxed)
+    }
+}
 
 #[derive(Default)]
 struct State {
@@ -41,6 +61,13 @@ struct State {
     error: Option<Error>,
     is_disconnected: bool,
     is_leaving: bool,
+    suspects: usize,
+    backlog: BrokerBacklog,
+    resets: Resets,
+    /// librdkafka's words for the latest corrupt batch, which include its offset.
+    corruption: String,
+    /// The partitions that have stopped at a corrupt batch, with those words.
+    stopped: BTreeMap<Partition, String>,
 }
 
 impl State {
@@ -53,8 +80,15 @@ impl State {
 pub(super) struct Member {
     state: Mutex<State>,
     diagnosis: Diagnosis,
+    history: Arc<History>,
+    topics: Vec<String>,
+    naming: Naming,
+    starts_at_end: bool,
+    has_split_queues: bool,
+    joined_ms: Option<i64>,
     filled: Notify,
     emptied: Condvar,
+    leaving: Condvar,
     left: SetOnce<()>,
 }
 
@@ -70,6 +104,7 @@ impl Member {
             if address.properties.is_event_hubs { ("30000", "1000") } else { ("10000", "200") };
         let mut config = address.properties.config(&[
             ("auto.offset.reset", "earliest"),
+            ("check.crcs", "true"),
             ("auto.commit.interval.ms", commit_ms),
             ("queued.max.messages.kbytes", "8192"),
             ("fetch.queue.backoff.ms", "10"),
@@ -86,18 +121,45 @@ impl Member {
         config
     }
 
-    pub(super) fn join(address: &Address, group: &str) -> Result<Arc<Self>> {
-        let config = Self::config(address, group);
-        let member = Self { diagnosis: Diagnosis::new(&address.properties), ..Self::default() };
+    pub(super) fn join(
+        address: &Address,
+        group: &str,
+        history: &Arc<History>,
+    ) -> Result<Arc<Self>> {
+        let mut config = Self::config(address, group);
+        let has_split_queues = history.has_met_corruption.load(Ordering::Relaxed);
+        if has_split_queues {
+            // The limit now applies to each partition.
+            config.set("queued.max.messages.kbytes", "512");
+        }
+
+        let member = Self {
+            diagnosis: Diagnosis::new(&address.properties),
+            history: Arc::clone(history),
+            topics: address.topics.clone(),
+            naming: address.naming.clone(),
+            starts_at_end: start::take_latest(&mut config),
+            has_split_queues,
+            joined_ms: Timestamp::now().to_millis(),
+            ..Self::default()
+        };
         let client: BaseConsumer<Self> =
             config.create_with_context(member).map_err(setup_failed)?;
-        let topics: Vec<_> = address.topics.iter().map(String::as_str).collect();
-        client.subscribe(&topics).map_err(setup_failed)?;
+
         let member = Arc::clone(client.context());
-        let (polled, topics) = (Arc::clone(&member), address.topics.clone());
+        let polled = Arc::clone(&member);
         let thread = std::thread::Builder::new().name("kafka-consumer".to_owned());
-        thread.spawn(move || polled.run(client, &topics)).map_err(setup_failed)?;
+        thread.spawn(move || polled.run(Arc::new(client))).map_err(setup_failed)?;
         Ok(member)
+    }
+
+    pub(super) fn backlog(&self) -> BrokerBacklog {
+        let state = lock(&self.state);
+        let mut backlog = state.backlog.clone();
+        if let Some((partition, reason)) = state.stopped.first_key_value() {
+            backlog.stall = Some(corruption::describe(partition, reason));
+        }
+        backlog
     }
 
     pub(super) async fn take(&self, max: usize) -> Result<Vec<Fetched<Position>>> {
@@ -126,6 +188,7 @@ impl Member {
     pub(super) fn leave(&self) {
         lock(&self.state).is_leaving = true;
         self.emptied.notify_one();
+        self.leaving.notify_one();
     }
 
     pub(super) fn has_left(&self) -> bool {
@@ -136,32 +199,127 @@ impl Member {
         self.left.wait().await;
     }
 
-    fn run(&self, client: BaseConsumer<Self>, topics: &[String]) {
-        let (joined_ms, mut suspects) = (Timestamp::now().to_millis(), 0..SUSPECTS);
-        let (mut is_paused, mut stored_at) = (false, Instant::now());
-        while !lock(&self.state).is_leaving {
-            is_paused = self.throttle(&client, is_paused);
-            match client.poll(POLL) {
-                Some(Ok(record)) => {
-                    let is_backlog = record.timestamp().to_millis() < joined_ms;
-                    self.receive(&record, is_backlog && suspects.next().is_some());
-                }
-                Some(Err(error)) => self.report(&error, topics),
-                None if self.diagnosis.take_all_down() || lock(&self.state).is_disconnected => {
-                    let probe = client.fetch_metadata(Some(&topics[0]), FETCH_WAIT);
-                    lock(&self.state).is_disconnected = probe.is_err();
-                }
-                None => {}
+    fn run(&self, client: Arc<BaseConsumer<Self>>) {
+        std::thread::scope(|scope| {
+            // Its queries wait behind fetches, and would hold up the records.
+            let thread = std::thread::Builder::new().name("kafka-backlog".to_owned());
+            let measuring = thread.spawn_scoped(scope, || self.keep_measuring(&client));
+
+            if let Err(error) =
+                measuring.map_err(setup_failed).and_then(|_| self.keep_polling(&client))
+            {
+                self.fail(error);
             }
-            if stored_at.elapsed() >= POLL {
-                stored_at = Instant::now();
-                self.store_offsets(&client);
-            }
-        }
+            self.leave();
+        });
+
         self.store_offsets(&client);
         drop(client);
         lock(&self.state).offsets = Offsets::default();
         let _ = self.left.set(());
+    }
+
+    /// Leaves the group. The next fetch joins it again.
+    fn fail(&self, error: Error) {
+        lock(&self.state).error = Some(error);
+        self.leave();
+        self.filled.notify_one();
+    }
+
+    fn keep_polling(&self, client: &Arc<BaseConsumer<Self>>) -> Result<()> {
+        let mut queues = Vec::new();
+        if self.has_split_queues {
+            // Runs the callback for the first token.
+            drop(client.poll(POLL));
+            queues = corruption::split_queues(client, &self.topics);
+        }
+
+        let topics: Vec<_> = self.topics.iter().map(String::as_str).collect();
+        client.subscribe(&topics).map_err(setup_failed)?;
+
+        let mut is_paused = false;
+        let mut is_idle = true;
+        let mut stored_at = Instant::now();
+        while !lock(&self.state).is_leaving {
+            is_paused = self.throttle(client, is_paused);
+            self.poll_common_queue(client, if is_idle { POLL } else { Duration::ZERO });
+
+            is_idle = true;
+            for (partition, queue) in &queues {
+                is_idle &= !self.poll_partition(client, partition, queue);
+            }
+
+            if stored_at.elapsed() >= POLL {
+                stored_at = Instant::now();
+                self.store_offsets(client);
+            }
+        }
+        Ok(())
+    }
+
+    fn poll_common_queue(&self, client: &BaseConsumer<Self>, wait: Duration) {
+        match client.poll(wait) {
+            Some(Ok(record)) => self.receive(&record),
+            Some(Err(error)) => self.report(&error),
+            None if self.diagnosis.take_all_down() || lock(&self.state).is_disconnected => {
+                let probe = client.fetch_metadata(Some(&self.topics[0]), FETCH_WAIT);
+                lock(&self.state).is_disconnected = probe.is_err();
+            }
+            None => {}
+        }
+    }
+
+    /// Returns whether the queue had anything. A queue that is not polled keeps its position.
+    fn poll_partition(
+        &self,
+        client: &BaseConsumer<Self>,
+        partition: &Partition,
+        queue: &PartitionQueue<Self>,
+    ) -> bool {
+        let is_stopped = |state: &State| state.is_leaving || state.stopped.contains_key(partition);
+        if is_stopped(&lock(&self.state)) {
+            return false;
+        }
+
+        match queue.poll(Duration::ZERO) {
+            Some(Ok(record)) => self.receive(&record),
+            Some(Err(error)) if is_corruption(&error) => {
+                drop(client.pause(&list_of([partition])));
+                let mut state = lock(&self.state);
+                let reason = state.corruption.clone();
+                state.stopped.insert(partition.clone(), reason);
+            }
+            Some(Err(error)) => self.report(&error),
+            None => return false,
+        }
+        true
+    }
+
+    fn keep_measuring(&self, client: &BaseConsumer<Self>) {
+        loop {
+            let is_staying = |state: &mut State| !state.is_leaving;
+            drop(self.leaving.wait_timeout_while(lock(&self.state), MEASURE_EVERY, is_staying));
+            if lock(&self.state).is_leaving {
+                return;
+            }
+
+            self.count_deleted(client);
+            let measured = backlog::measure(client, &self.topics);
+            lock(&self.state).backlog = measured.unwrap_or_default();
+        }
+    }
+
+    fn count_deleted(&self, client: &BaseConsumer<Self>) {
+        let mut state = lock(&self.state);
+        let mut resets = std::mem::take(&mut state.resets);
+        // Behind a corrupt batch, librdkafka takes other bytes for an offset.
+        resets.retain(|partition, _| !state.stopped.contains_key(partition));
+        drop(state);
+
+        match backlog::count_deleted(client, &resets) {
+            Ok(count) => _ = self.history.deleted.fetch_add(count, Ordering::Relaxed),
+            Err(_) => lock(&self.state).resets.extend(resets),
+        }
     }
 
     /// Waits for room in the buffer, or else pauses fetching. Returns whether it is paused.
@@ -173,12 +331,24 @@ impl Member {
             drop(client.assignment().and_then(|all| client.pause(&all)));
             return true;
         }
-        was_paused && client.assignment().and_then(|all| client.resume(&all)).is_err()
+        was_paused && self.resume(client).is_err()
     }
 
-    fn receive(&self, record: &BorrowedMessage<'_>, is_suspect: bool) {
-        let content = read_delivery(record);
+    fn resume(&self, client: &BaseConsumer<Self>) -> KafkaResult<()> {
+        let mut partitions = partitions_in(&client.assignment()?);
+        partitions.retain(|partition| !lock(&self.state).stopped.contains_key(partition));
+        client.resume(&list_of(&partitions))
+    }
+
+    fn receive(&self, record: &BorrowedMessage<'_>) {
+        let content =
+            read_delivery(record).map(|content| self.naming.apply_to_source("kafka:", content));
         let mut state = lock(&self.state);
+
+        let is_suspect =
+            state.suspects < SUSPECTS && record.timestamp().to_millis() < self.joined_ms;
+        state.suspects += usize::from(is_suspect);
+
         let position = state.offsets.receive(record.topic(), record.partition(), record.offset());
         state.is_disconnected = false;
         match content {
@@ -196,8 +366,13 @@ impl Member {
         self.filled.notify_one();
     }
 
-    fn report(&self, error: &KafkaError, topics: &[String]) {
+    fn report(&self, error: &KafkaError) {
         let failed = |kind| Error::new(kind, "consuming from Kafka").detail(error.to_string());
+        if is_corruption(error) {
+            self.history.has_met_corruption.store(true, Ordering::Relaxed);
+            return self.fail(failed(ErrorKind::Corrupt));
+        }
+
         let is_fatal = matches!(error, KafkaError::MessageConsumptionFatal(_));
         let error = match code(error) {
             // Other brokers may still be reachable; the probe decides.
@@ -207,7 +382,7 @@ impl Member {
             | Code::SSL
             | Code::Authentication => return,
             code if is_missing(code) || code == Code::TopicAuthorizationFailed => {
-                unusable(&topics.join(" or "), code, "Read")
+                unusable(&self.topics.join(" or "), code, "Read")
             }
             Code::GroupAuthorizationFailed => {
                 failed(ErrorKind::Denied).advice("grant the Read ACL on the consumer group")
@@ -225,6 +400,9 @@ impl Member {
     fn store_offsets(&self, client: &BaseConsumer<Self>) {
         if let Ok(mut positions) = client.position() {
             lock(&self.state).offsets.hold_back(&mut positions);
+            if self.starts_at_end {
+                start::mark_started(&mut positions);
+            }
             self.commit_callback(client.store_offsets(&positions), &positions);
         }
     }
@@ -243,11 +421,17 @@ impl ClientContext for Member {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
         if facility == "OFFSET" && matches!(level, RDKafkaLogLevel::Warning) {
             tracing::warn!(text, "Kafka reset an offset; unread records may have been deleted");
+            if let Some((partition, offset)) = backlog::parse_reset(text) {
+                lock(&self.state).resets.entry(partition).or_insert(offset);
+            }
         }
         self.diagnosis.log(level, facility, text);
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
+        if is_corruption(&error) {
+            reason.clone_into(&mut lock(&self.state).corruption);
+        }
         self.diagnosis.error(error, reason);
     }
 
@@ -256,14 +440,25 @@ impl ClientContext for Member {
 
 impl ConsumerContext for Member {
     fn pre_rebalance(&self, client: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
+        let is_leaving = lock(&self.state).is_leaving;
+        if let Rebalance::Assign(assigned) = rebalance
+            && self.starts_at_end
+            && !is_leaving
+            && let Err(error) = start::commit_ends(client, assigned)
+        {
+            let operation = "committing the offsets where a Kafka group starts";
+            self.fail(Error::new(ErrorKind::Unexpected, operation).detail(error.to_string()));
+        }
+
         if let Rebalance::Revoke(revoked) = rebalance {
             // Closing the client discards the records that it polls, so its positions pass them.
-            if !lock(&self.state).is_leaving {
+            if !is_leaving {
                 self.store_offsets(client);
             }
             let mut state = lock(&self.state);
-            for partition in revoked.elements() {
-                state.offsets.revoke(partition.topic(), partition.partition());
+            for partition in partitions_in(revoked) {
+                state.offsets.revoke(&partition);
+                state.stopped.remove(&partition);
             }
         }
     }

@@ -1,7 +1,11 @@
 //! Consumes topics as a member of a consumer group.
 
+mod backlog;
+mod corruption;
 mod member;
 mod offsets;
+mod queries;
+mod start;
 
 use std::fmt;
 use std::sync::{Arc, Mutex};
@@ -10,10 +14,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use sendoff_core::Result;
 use sendoff_core::backend::Options;
-use sendoff_core::consumer::{Feed, FeedSubscription, Fetched, Subscription};
+use sendoff_core::consumer::{BrokerBacklog, Feed, FeedSubscription, Fetched, Subscription};
 use sendoff_core::inbox::ConsumerName;
 
-use self::member::Member;
+use self::member::{History, Member};
 use self::offsets::Position;
 use super::address::{Address, invalid};
 use super::inspect::inspect;
@@ -25,6 +29,7 @@ const LEAVE_WAIT: Duration = Duration::from_secs(10);
 /// the URL has `group=NAME`. It is joined at the first fetch.
 ///
 /// A partition's committed offset never passes a record that has not been acknowledged.
+/// With `shared=true`, every process of the consumer is active, on the partitions that it is assigned.
 ///
 /// # Errors
 /// The URL is invalid or names no topic.
@@ -43,13 +48,26 @@ pub(super) fn open(
     }
     let group = address.group.clone().unwrap_or_else(|| consumer.as_str().to_owned());
     Member::check(&address, &group)?;
-    Ok(Arc::new(FeedSubscription::new(KafkaFeed { address, group, member: Mutex::default() })))
+
+    if address.topics.len() > 1 {
+        tracing::warn!(
+            event = "order_per_topic",
+            consumer = consumer.as_str(),
+            from = address.shown,
+            "key order holds only within each Kafka topic; to keep it across your topics, name \
+             one Kafka topic in the relay's URL, and consume that"
+        );
+    }
+
+    let feed = KafkaFeed { address, group, member: Mutex::default(), history: Arc::default() };
+    Ok(Arc::new(FeedSubscription::new(feed)))
 }
 
 struct KafkaFeed {
     address: Address,
     group: String,
     member: Mutex<Option<Arc<Member>>>,
+    history: Arc<History>,
 }
 
 impl KafkaFeed {
@@ -58,7 +76,7 @@ impl KafkaFeed {
         if let Some(member) = slot.as_ref().filter(|member| !member.has_left()) {
             return Ok(Arc::clone(member));
         }
-        Ok(Arc::clone(slot.insert(Member::join(&self.address, &self.group)?)))
+        Ok(Arc::clone(slot.insert(Member::join(&self.address, &self.group, &self.history)?)))
     }
 
     fn leave(&self) -> Option<Arc<Member>> {
@@ -85,6 +103,17 @@ impl Feed for KafkaFeed {
 
     fn is_current(&self, position: &Position) -> bool {
         position.is_assigned()
+    }
+
+    fn divides_keys(&self) -> bool {
+        self.address.is_shared
+    }
+
+    async fn backlog(&self) -> Result<BrokerBacklog> {
+        let member = lock(&self.member).clone();
+        let mut backlog = member.map(|member| member.backlog()).unwrap_or_default();
+        backlog.deleted = self.history.deleted();
+        Ok(backlog)
     }
 
     async fn release(&self) -> Result<()> {

@@ -7,6 +7,23 @@ use rdkafka::{Offset, TopicPartitionList};
 
 use crate::lock::lock;
 
+/// A topic, and the number of one of its partitions.
+pub(super) type Partition = (String, i32);
+
+pub(super) fn partitions_in(list: &TopicPartitionList) -> Vec<Partition> {
+    list.elements().iter().map(|entry| (entry.topic().to_owned(), entry.partition())).collect()
+}
+
+pub(super) fn list_of<'p>(
+    partitions: impl IntoIterator<Item = &'p Partition>,
+) -> TopicPartitionList {
+    let mut list = TopicPartitionList::new();
+    for (topic, number) in partitions {
+        list.add_partition(topic, *number);
+    }
+    list
+}
+
 /// Lives for one assignment of a partition.
 #[derive(Default)]
 struct Progress {
@@ -41,7 +58,7 @@ impl PartialEq for Position {
 }
 
 #[derive(Default)]
-pub(super) struct Offsets(HashMap<(String, i32), Arc<Mutex<Progress>>>);
+pub(super) struct Offsets(HashMap<Partition, Arc<Mutex<Progress>>>);
 
 impl Offsets {
     pub(super) fn receive(&mut self, topic: &str, partition: i32, offset: i64) -> Position {
@@ -56,8 +73,8 @@ impl Offsets {
         Position { progress: Arc::downgrade(shared), offset }
     }
 
-    pub(super) fn revoke(&mut self, topic: &str, partition: i32) {
-        self.0.remove(&(topic.to_owned(), partition));
+    pub(super) fn revoke(&mut self, partition: &Partition) {
+        self.0.remove(partition);
     }
 
     /// Lowers each of the client's positions to its partition's oldest unacknowledged record.

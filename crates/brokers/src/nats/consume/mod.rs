@@ -1,9 +1,11 @@
 //! A JetStream durable pull consumer as a subscription for [`sendoff_core::Consumer`].
 //!
-//! A missing durable consumer is created with a filter under the URL's prefix, explicit
-//! acknowledgements and unlimited deliveries. An existing one is used unchanged if compatible.
+//! A missing durable consumer is created with explicit acknowledgements and unlimited deliveries.
+//! It reads the subjects under the URL's prefix, or all if the stream has none under the default
+//! prefix. An existing one is used unchanged if compatible.
 
 mod connection;
+mod durable;
 mod external;
 mod protocol;
 mod puller;
@@ -13,14 +15,16 @@ mod socket;
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_nats::jetstream::ErrorCode;
 use async_nats::jetstream::response::Response;
 use async_trait::async_trait;
 use futures_util::FutureExt;
-use sendoff_core::consumer::{Delivery, DeliveryContent, Outstanding, Receipt, Subscription};
+use sendoff_core::consumer::{
+    BrokerBacklog, Delivery, DeliveryContent, Outstanding, Receipt, Subscription,
+};
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::{Error, ErrorKind, Limits, Message, Result};
 use serde::de::IgnoredAny;
@@ -91,6 +95,8 @@ pub struct NatsSubscription {
     /// The consumer sequence number of the last delivery, and whether one was skipped.
     last_delivery: AtomicU64,
     gap: AtomicBool,
+    /// The durable consumer's delivery limit, if it is positive.
+    max_deliver: AtomicI64,
 }
 
 impl fmt::Debug for NatsSubscription {
@@ -142,6 +148,7 @@ impl NatsSubscription {
             signals: Arc::default(),
             last_delivery: AtomicU64::new(0),
             gap: AtomicBool::new(false),
+            max_deliver: AtomicI64::new(0),
         })
     }
 
@@ -149,6 +156,11 @@ impl NatsSubscription {
     #[must_use]
     pub fn durable(&self) -> &str {
         &self.durable
+    }
+
+    /// Whether the filter is the user's choice, and not just derived from the stream's name.
+    fn names_subjects(&self) -> bool {
+        self.options.topics.is_some() || self.address.prefix() != self.address.stream()
     }
 
     /// Returns the current connection, reconnecting if it is unusable.
@@ -220,7 +232,9 @@ impl NatsSubscription {
             .map_err(|why| Error::new(ErrorKind::Corrupt, "reading a delivery").detail(why))
             .and_then(|message| (self.options.decode)(&message));
         let content = match decoded {
-            Ok(message) => DeliveryContent::Message(message),
+            Ok(message) => {
+                self.address.naming().apply_to_source("nats:", DeliveryContent::Message(message))
+            }
             Err(error) => DeliveryContent::Undecodable {
                 stands_for: self.stand_in(frame, metadata.sequence)?,
                 error: error.to_string(),
@@ -405,7 +419,26 @@ impl Subscription for NatsSubscription {
     }
 
     async fn redelivers_for(&self) -> Result<Option<Duration>> {
-        Ok(self.connection().await?.redelivers_for)
+        Ok(self.connection().await?.durable.redelivers_for)
+    }
+
+    fn is_last_chance(&self, delivery: &Delivery) -> bool {
+        let limit = u64::try_from(self.max_deliver.load(Ordering::Relaxed));
+        limit.is_ok_and(|limit| limit > 0 && delivery.delivered >= limit)
+    }
+
+    async fn backlog(&self) -> Result<BrokerBacklog> {
+        let connection = self.connection.lock().await.clone();
+        let connection = connection.ok_or_else(|| self.failed("not connected"))?;
+        let info = connection.stream.consumer_info(&self.durable).await;
+        let info = info.map_err(|error| self.failed(error.to_string()))?;
+
+        let mut backlog = BrokerBacklog::of(info.num_pending + info.num_ack_pending as u64);
+        // A stream can transform its subjects, so a delivery disproves the stall.
+        if info.delivered.consumer_sequence == 0 {
+            backlog.stall.clone_from(&connection.durable.stall);
+        }
+        Ok(backlog)
     }
 }
 

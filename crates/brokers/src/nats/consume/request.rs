@@ -31,9 +31,15 @@ pub(super) struct Request {
 impl Request {
     /// Asks for messages, at most `max`. `None` if the connection is lost.
     pub(super) fn make(connection: Arc<Connection>, max: usize) -> Option<Self> {
-        let remaining = max.min(MESSAGES_MAX);
+        // The server refuses a request beyond the durable consumer's limits. Zero means none.
+        let limits = &connection.durable.config;
+        let batch_max = usize::try_from(limits.max_batch).ok().filter(|limit| *limit > 0);
+        let remaining = max.min(MESSAGES_MAX).min(batch_max.unwrap_or(usize::MAX));
+        let expires =
+            if limits.max_expires.is_zero() { EXPIRES } else { limits.max_expires.min(EXPIRES) };
+
         let frames =
-            connection.puller.pull(connection.link.client.new_inbox(), remaining, EXPIRES)?;
+            connection.puller.pull(connection.link.client.new_inbox(), remaining, expires)?;
         let since = Instant::now();
         Some(Self { frames, remaining, received: false, since, active_at: since, connection })
     }

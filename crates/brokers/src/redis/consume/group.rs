@@ -18,6 +18,7 @@ const CONSUMER: &str = "sendoff";
 pub(super) const PENDING_MAX: u64 = 100_000;
 
 const FETCH: &str = concat!(include_str!("group.lua"), include_str!("fetch.lua"));
+const BACKLOG: &str = concat!(include_str!("group.lua"), include_str!("backlog.lua"));
 const OUTSTANDING: &str = concat!(
     include_str!("group.lua"),
     "local last, pending = join()
@@ -84,6 +85,10 @@ impl Group {
     /// Returns the pending count, the last delivered id, and whether entries follow it.
     pub(super) fn outstanding(&self) -> Cmd {
         self.script(OUTSTANDING)
+    }
+
+    pub(super) fn backlog(&self) -> Cmd {
+        self.script(BACKLOG)
     }
 
     /// Returns whether the entry exists, whether it is pending, and the last delivered id.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use redis::{Cmd, FromRedisValue};
-use sendoff_core::consumer::{Delivery, Outstanding, Receipt, Subscription};
+use sendoff_core::consumer::{BrokerBacklog, Delivery, Outstanding, Receipt, Subscription};
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::{Error, Result};
 use tokio::sync::{Mutex, mpsc, oneshot};
@@ -142,6 +142,11 @@ impl Subscription for RedisSubscription {
 
     async fn redelivers_for(&self) -> Result<Option<Duration>> {
         self.query::<()>(self.group.probe()).await.map(|()| None)
+    }
+
+    async fn backlog(&self) -> Result<BrokerBacklog> {
+        let messages: Option<u64> = self.query(self.group.backlog()).await?;
+        Ok(messages.map(BrokerBacklog::of).unwrap_or_default())
     }
 
     async fn release(&self) -> Result<()> {

@@ -107,6 +107,7 @@ impl Reader {
             let packed = position::of(&id);
             let defect = packed.is_none().then_some(position::OUT_OF_RANGE);
             let content = entry::decode(layout, (key, &id), fields, defect)?;
+            let content = self.group.connector.address.naming.apply_to_source("redis:", content);
             let position = packed.unwrap_or_else(|| position::stand_in(&id));
             self.buffer.push_back(Delivery { position, delivered, receipt: Receipt(id), content });
         }

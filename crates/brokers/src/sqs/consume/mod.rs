@@ -17,7 +17,7 @@ use async_trait::async_trait;
 use aws_sdk_sqs::Client;
 use aws_sdk_sqs::types::{Message as Received, MessageSystemAttributeName, QueueAttributeName};
 use sendoff_amazon::{Amazon, explain};
-use sendoff_core::consumer::{Delivery, Outstanding, Receipt, Subscription};
+use sendoff_core::consumer::{BrokerBacklog, Delivery, Outstanding, Receipt, Subscription};
 use sendoff_core::{Error, ErrorKind, Result};
 use tokio::sync::{Mutex, OnceCell};
 use tokio::task::JoinSet;
@@ -161,7 +161,9 @@ impl SqsSubscription {
         pace.responded(received.len() == self.batch_size(), group);
         for message in &received {
             match read::delivery(queue, message) {
-                Ok(delivery) => {
+                Ok(mut delivery) => {
+                    delivery.content =
+                        self.address.naming.apply_to_source("sqs:", delivery.content);
                     pace.received(&delivery.receipt.0, self.options.visibility);
                     inbound.here.push_back(delivery);
                 }
@@ -192,17 +194,22 @@ impl SqsSubscription {
         }
     }
 
-    async fn attribute(&self, name: QueueAttributeName) -> Result<u64> {
+    /// Returns the sum of these attributes. They take one request, because requests are billed.
+    async fn attributes(&self, names: &[QueueAttributeName]) -> Result<u64> {
         let asked = self.client.get_queue_attributes().queue_url(&self.queue().await?.url);
-        let found = asked.attribute_names(name.clone()).send().await;
+        let found = asked.set_attribute_names(Some(names.to_vec())).send().await;
         let found =
             found.map_err(|error| explain("reading queue attributes", &self.shown, error))?;
-        let value = found.attributes().and_then(|all| all.get(&name));
-        value.and_then(|value| value.parse().ok()).ok_or_else(|| {
-            Error::new(ErrorKind::Unexpected, "reading queue attributes")
-                .subject(self.shown.clone())
-                .detail(format!("the response has no {}", name.as_str()))
-        })
+
+        let number = |name: &QueueAttributeName| {
+            let value = found.attributes().and_then(|all| all.get(name));
+            value.and_then(|value| value.parse::<u64>().ok()).ok_or_else(|| {
+                Error::new(ErrorKind::Unexpected, "reading queue attributes")
+                    .subject(self.shown.clone())
+                    .detail(format!("the response has no {}", name.as_str()))
+            })
+        };
+        names.iter().map(number).sum()
     }
 }
 
@@ -267,8 +274,14 @@ impl Subscription for SqsSubscription {
         self.release_prefetched(batcher).await;
         batcher.flush().await;
         let hidden = QueueAttributeName::ApproximateNumberOfMessagesNotVisible;
-        let messages = self.attribute(hidden).await?;
+        let messages = self.attributes(&[hidden]).await?;
         Ok(Outstanding { messages, up_to: u64::MAX, more: false })
+    }
+
+    async fn backlog(&self) -> Result<BrokerBacklog> {
+        let visible = QueueAttributeName::ApproximateNumberOfMessages;
+        let hidden = QueueAttributeName::ApproximateNumberOfMessagesNotVisible;
+        self.attributes(&[visible, hidden]).await.map(BrokerBacklog::of)
     }
 
     /// Always true: SQS cannot look up a message.
@@ -277,7 +290,7 @@ impl Subscription for SqsSubscription {
     }
 
     async fn redelivers_for(&self) -> Result<Option<Duration>> {
-        let seconds = self.attribute(QueueAttributeName::MessageRetentionPeriod).await?;
+        let seconds = self.attributes(&[QueueAttributeName::MessageRetentionPeriod]).await?;
         Ok(Some(Duration::from_secs(seconds)))
     }
 }

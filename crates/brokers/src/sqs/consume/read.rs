@@ -9,6 +9,7 @@ use sendoff_core::consumer::{Delivery, DeliveryContent, Receipt};
 use sendoff_core::{Error, Headers, Limits, Message, Result};
 
 use crate::sqs::delivery::{Body, ID, KEY, MORE, More, SOURCE, TOPIC};
+use crate::wire::header_value;
 
 /// Converts a received message to a delivery.
 pub(in crate::sqs) fn delivery(queue: &str, received: &Received) -> Result<Delivery> {
@@ -49,7 +50,7 @@ fn message(queue: &str, id: &str, received: &Received) -> Result<Message> {
             continue;
         }
         match (value.string_value(), value.binary_value()) {
-            (Some(text), _) => headers.set(name.as_str(), text),
+            (Some(text), _) => headers.set(name.as_str(), header_value(text.as_bytes())),
             (None, Some(binary)) => headers.set(name.as_str(), STANDARD.encode(binary.as_ref())),
             (None, None) => continue,
         };
@@ -135,6 +136,7 @@ mod tests {
             .message_attributes("sendoff-topic", text("acme.orders"))
             .message_attributes("sendoff-key", text("ada"))
             .message_attributes("tenant", text("acme"))
+            .message_attributes("trace", text("a\nb"))
             .message_attributes("seal", binary)
             .build();
         let DeliveryContent::Message(message) = delivery("orders", &whole).unwrap().content else {
@@ -144,6 +146,7 @@ mod tests {
         assert_eq!((message.topic(), message.key()), ("acme.orders", Some("ada")));
         assert_eq!(message.headers().get("tenant"), Some("acme"));
         assert_eq!(message.headers().get("seal"), Some("AP8="));
+        assert_eq!(message.headers().get("trace"), Some("a%0Ab"));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! end-to-end tests with real databases.
 
 mod cases;
+mod durables;
 mod faults;
 mod malformed;
 mod order;

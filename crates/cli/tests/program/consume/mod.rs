@@ -107,6 +107,70 @@ fn kafka_messages_are_applied_once_in_key_order() {
 }
 
 #[test]
+fn kafka_consumers_share_the_work_and_keep_key_order_through_a_rebalance() {
+    let kafka = servers::kafka().unwrap();
+    let topic = kafka.fresh_topic(4, &[]).unwrap();
+    let parameters = "shared=true&heartbeat.interval.ms=200&delivery.timeout.ms=60000";
+    let fixture = Fixture::new(format!("{}/{topic}?group={topic}&{parameters}", kafka.url()));
+    let keys = ["a", "b", "c", "d", "e", "f", "g", "h"];
+    fixture.publish(&keys, 4);
+
+    let is_fixed = Arc::new(AtomicBool::new(false));
+    let app = App::start(&fixture.folder, fixture.port, {
+        let is_fixed = Arc::clone(&is_fixed);
+        move |body, _| match body.ends_with('1') && !is_fixed.load(Ordering::SeqCst) {
+            true => (false, 500),
+            false => (true, 204),
+        }
+    });
+    let consumers = [(); 2].map(|()| {
+        let consumer = fixture.consume(&[]);
+        until("it has partitions", || consumer.err().contains("handler_failed"));
+        consumer
+    });
+
+    is_fixed.store(true, Ordering::SeqCst);
+    until("all are applied", || app.effects().len() == 32);
+    for consumer in consumers {
+        assert!(stop(consumer)["handled"].as_u64() > Some(0));
+    }
+
+    let mut effects = app.effects();
+    effects.sort_by_key(|body| body.chars().next());
+    assert!(effects.is_sorted(), "{effects:?}");
+}
+
+#[test]
+fn a_standby_warns_if_the_active_process_reads_another_url() {
+    let redis = Redis::start().unwrap();
+    let mut fixture = Fixture::new(format!("{}?connect_timeout=60s&stream=orders", redis.url()));
+    fixture.publish(&["a"], 1);
+    let active = fixture.consume(&["--lease", "60s"]);
+    until("it is active", || active.err().contains("handler_down"));
+
+    let same = fixture.consume(&["--lease", "300ms"]);
+    fixture.broker += "-eu";
+    let other = fixture.consume(&["--lease", "1s"]);
+    until("it warns", || other.err().contains("consumer_name_reused"));
+    assert!(!same.err().contains("consumer_name_reused"));
+}
+
+#[test]
+fn a_shared_rabbitmq_consumer_warns_of_a_queue_for_one_consumer() {
+    let host = servers::rabbitmq().unwrap();
+    for (queue, at_creation, warns) in [("single", "", true), ("shared", "&shared=true", false)] {
+        let url = format!("{}?exchange={queue}&queue={queue}&connection_timeout=60000", host.url());
+        let mut fixture = Fixture::new(format!("{url}&create=true{at_creation}"));
+        fixture.publish(&["a"], 1);
+
+        fixture.broker = format!("{url}&shared=true");
+        let consumer = fixture.consume(&["--order", "none"]);
+        until("it receives", || consumer.err().contains("handler_down"));
+        assert_eq!(consumer.err().contains("despite shared=true"), warns, "{queue}");
+    }
+}
+
+#[test]
 fn rabbitmq_messages_are_applied_once_in_key_order() {
     let host = servers::rabbitmq().unwrap();
     let url = format!("{}?exchange=o&queue=o&create=true&connection_timeout=60000", host.url());

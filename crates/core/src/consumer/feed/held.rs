@@ -1,6 +1,6 @@
 //! A feed's unacknowledged messages, and when each is next delivered.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -20,7 +20,7 @@ struct Entry<H> {
 
 /// Positions count arrivals and are never reused, so an old receipt matches nothing.
 pub(super) struct Held<H> {
-    entries: HashMap<u64, Entry<H>>,
+    entries: BTreeMap<u64, Entry<H>>,
     schedule: BTreeSet<(Instant, u64)>,
     by_id: HashMap<String, u64>,
     last_position: u64,
@@ -32,7 +32,7 @@ pub(super) struct Held<H> {
 impl<H: Clone + PartialEq> Held<H> {
     pub(super) fn new() -> Self {
         Self {
-            entries: HashMap::new(),
+            entries: BTreeMap::new(),
             schedule: BTreeSet::new(),
             by_id: HashMap::new(),
             last_position: 0,
@@ -65,18 +65,44 @@ impl<H: Clone + PartialEq> Held<H> {
         self.entries.get(&position).map(|entry| entry.fetched.handle.clone())
     }
 
+    pub(super) fn is_last_chance(&self, position: u64) -> bool {
+        self.entries.get(&position).is_some_and(|entry| entry.fetched.is_last_chance)
+    }
+
     /// A redelivery of a held message only renews its handle, so reconnects do not pile up copies.
-    pub(super) fn insert(&mut self, fetched: Fetched<H>, is_current: impl Fn(&H) -> bool) {
+    pub(super) fn renew_or_append(&mut self, fetched: Fetched<H>, is_current: impl Fn(&H) -> bool) {
         let message = message_of(&fetched.content);
-        let id = message.dedup_id();
-        if let Some(position) = self.by_id.get(&id)
-            && let Some(Entry { fetched: known, .. }) = self.entries.get_mut(position)
+        if let Some(&position) = self.by_id.get(&message.dedup_id())
+            && let Some(Entry { fetched: known, is_new, .. }) = self.entries.get_mut(&position)
             && (known.handle == fetched.handle || !is_current(&known.handle))
             && message_of(&known.content).body() == message.body()
         {
             known.handle = fetched.handle;
+            known.is_last_chance = fetched.is_last_chance;
+
+            // The consumer learns of a last chance only with a delivery.
+            if known.is_last_chance && !*is_new {
+                self.postpone(position, Duration::ZERO);
+            }
             return;
         }
+        self.append(fetched);
+    }
+
+    /// Goes from the oldest to the newest, so that a concurrent revocation leaves no gap in a key.
+    pub(super) fn remove_revoked(&mut self, is_current: impl Fn(&H) -> bool) -> Vec<u64> {
+        let revoked = self.entries.iter().filter(|(_, entry)| !is_current(&entry.fetched.handle));
+        let positions = Vec::from_iter(revoked.map(|(position, _)| *position));
+
+        for position in &positions {
+            self.forget(*position);
+        }
+        positions
+    }
+
+    pub(super) fn append(&mut self, fetched: Fetched<H>) {
+        let message = message_of(&fetched.content);
+        let id = message.dedup_id();
         self.last_position += 1;
         self.new += 1;
         self.bytes += message.size_bytes();
@@ -118,6 +144,10 @@ impl<H: Clone + PartialEq> Held<H> {
         if self.handle(position).as_ref() != Some(handle) {
             return self.postpone(position, Duration::ZERO);
         }
+        self.forget(position);
+    }
+
+    fn forget(&mut self, position: u64) {
         let Some(entry) = self.entries.remove(&position) else { return };
         let message = message_of(&entry.fetched.content);
         self.schedule.remove(&(entry.due, position));

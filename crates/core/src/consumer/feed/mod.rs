@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::port::DeliveryContent;
+use super::port::{BrokerBacklog, DeliveryContent};
 use crate::error::Result;
 
 pub use subscription::FeedSubscription;
@@ -62,6 +62,20 @@ pub trait Feed: fmt::Debug + Send + Sync + 'static {
         let _ = handle;
         true
     }
+
+    /// See [`Subscription::divides_keys`](super::Subscription::divides_keys). A message is then
+    /// dropped once its handle is no longer current, instead of being handled beside its new owner.
+    fn divides_keys(&self) -> bool {
+        false
+    }
+
+    /// See [`Subscription::backlog`](super::Subscription::backlog).
+    ///
+    /// # Errors
+    /// If the broker fails.
+    async fn backlog(&self) -> Result<BrokerBacklog> {
+        Ok(BrokerBacklog::default())
+    }
 }
 
 /// A message from a [`Feed`].
@@ -74,13 +88,15 @@ pub struct Fetched<H> {
     pub content: DeliveryContent,
     /// The number of deliveries, including this one.
     pub delivered: u64,
+    /// See [`Subscription::is_last_chance`](super::Subscription::is_last_chance).
+    pub is_last_chance: bool,
 }
 
 impl<H> Fetched<H> {
     /// A first delivery.
     #[must_use]
     pub fn new(handle: H, content: DeliveryContent) -> Self {
-        Self { handle, content, delivered: 1 }
+        Self { handle, content, delivered: 1, is_last_chance: false }
     }
 
     /// Sets the number of deliveries. Above 1, the consumer counts crashes while it handles the

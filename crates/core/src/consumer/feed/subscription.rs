@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 use super::Feed;
 use super::held::Held;
-use crate::consumer::port::{Delivery, Outstanding, Receipt, Subscription};
+use crate::consumer::port::{BrokerBacklog, Delivery, Outstanding, Receipt, Subscription};
 use crate::error::{Error, ErrorKind, Result};
 
 /// A message is redelivered unless it gets a response or a deadline extension within this time.
@@ -61,7 +61,11 @@ impl<F: Feed> Shared<F> {
         let batch = self.feed.fetch(capacity).await?;
         let mut held = self.held();
         for fetched in batch {
-            held.insert(fetched, |handle| self.feed.is_current(handle));
+            if !self.feed.divides_keys() {
+                held.renew_or_append(fetched, |handle| self.feed.is_current(handle));
+            } else if self.feed.is_current(&fetched.handle) {
+                held.append(fetched);
+            }
         }
         Ok(())
     }
@@ -153,5 +157,24 @@ impl<F: Feed> Subscription for FeedSubscription<F> {
         fetch.shutdown().await;
         self.shared.held().clear();
         self.shared.feed.release().await
+    }
+
+    fn is_last_chance(&self, delivery: &Delivery) -> bool {
+        self.shared.held().is_last_chance(delivery.position)
+    }
+
+    fn divides_keys(&self) -> bool {
+        self.shared.feed.divides_keys()
+    }
+
+    fn take_revoked(&self) -> Vec<u64> {
+        if !self.divides_keys() {
+            return Vec::new();
+        }
+        self.shared.held().remove_revoked(|handle| self.shared.feed.is_current(handle))
+    }
+
+    async fn backlog(&self) -> Result<BrokerBacklog> {
+        self.shared.feed.backlog().await
     }
 }

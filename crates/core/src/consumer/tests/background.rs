@@ -27,10 +27,9 @@ async fn a_full_sweep_is_repeated_at_once() {
         name,
         store: Arc::new(store.another()),
         clock,
-        claims: false,
-        lease: Duration::from_secs(15),
+        lease: None,
+        lease_duration: Duration::from_secs(15),
         poll: Duration::from_secs(1),
-        claim: None,
         until: watch::channel(Duration::ZERO).0,
     };
     let (found, _requeued) = mpsc::channel(1);

@@ -31,6 +31,7 @@ pub(super) async fn content(
         section.card.totals #totals data-live {
             header { h2 { (name(&status.name)) } span.muted { (name(&status.from)) } }
             (facts([
+                ("At the broker", status.backlog.messages.and_then(count)),
                 ("In flight", count(status.running)),
                 ("In memory", count(status.buffered)),
             ]))
@@ -53,6 +54,10 @@ fn health(status: &ConsumerStatus, is_ready: bool, has_quarantined: bool) -> (&s
     let recent = status.last_failure.as_ref().filter(|(at, _)| now_s - at.as_second() < RECENT_S);
     if let Some(error) = &status.outage {
         ("bad", "The handler is unavailable", error.as_str())
+    } else if let Some(error) = &status.broker_outage {
+        ("bad", "The consumer cannot read", error.as_str())
+    } else if let Some(cause) = &status.backlog.stall {
+        ("bad", "Some messages cannot arrive", cause.as_str())
     } else if !is_ready {
         ("bad", "The consumer is not ready", "It cannot use its broker or store. See the log.")
     } else if let Some((_, failure)) = recent {

@@ -1,5 +1,7 @@
 //! The consumer's main loop: receives deliveries, runs handlers and responds to the broker.
 
+mod results;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,20 +10,20 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::background::Background;
+use super::default_source::DefaultSource;
 use super::outage::Outage;
-use super::port::{Delivery, Receipt};
+use super::port::Delivery;
 use super::queues::{KeyQueues, Position};
 use super::responder::Responder;
 use super::retries::Retries;
-use super::step::Handled;
-use super::work::{End, Ended, Executor};
+use super::work::{Ended, Executor};
 use super::{ConsumerCounters, KeyOrder, Parts, check_retention};
-use crate::backoff::Backoff;
-use crate::error::{ErrorKind, Result};
-use crate::relay::suspects::Verdict;
+use crate::error::{Error, ErrorKind, Result};
 
 /// How often recovery checks whether all outstanding deliveries have arrived.
 const RECOVERY_CHECK_EVERY: Duration = Duration::from_millis(100);
+/// How often messages that now belong to another process are dropped.
+const REVOCATION_CHECK_EVERY: Duration = Duration::from_millis(100);
 /// How often overdue redeliveries are checked, and how many at a time.
 const OVERDUE_CHECK_EVERY: Duration = Duration::from_secs(5);
 const OVERDUE_CHECK_MAX: usize = 20;
@@ -47,9 +49,11 @@ async fn run_loop(parts: Parts, mut stop: BoxFuture<'_, ()>) -> Result<ConsumerC
         () = &mut stop => return Ok(engine.counters),
     };
     checked?;
+    engine.broker_responded();
     // A standby is ready too, or a rolling deployment would wait for it forever.
     engine.parts.progress.ready.set(true);
     let mut background = Background::begin(&engine.parts);
+    let divides_keys = engine.parts.subscription.divides_keys();
     loop {
         engine.check_lease(&mut background).await;
         let pauses = [engine.begins_at, engine.retries.not_before];
@@ -67,6 +71,7 @@ async fn run_loop(parts: Parts, mut stop: BoxFuture<'_, ()>) -> Result<ConsumerC
         tokio::select! {
             biased;
             () = &mut stop => break,
+            _ = engine.revocation_timer.tick(), if divides_keys => engine.drop_revoked(),
             Some(ended) = engine.tasks.join_next() => {
                 // Check the lease first. A new owner counts the outstanding deliveries, so only it
                 // may acknowledge them.
@@ -78,20 +83,20 @@ async fn run_loop(parts: Parts, mut stop: BoxFuture<'_, ()>) -> Result<ConsumerC
                 requeued.into_iter().for_each(|one| engine.queues.requeue(one, ordered));
             }
             _ = engine.keep.tick() => engine.responder.keep(engine.queues.receipts()).await,
-            _ = engine.recovery_timer.tick(), if engine.recovering && engine.has_lease => engine.check_recovery().await,
+            _ = engine.recovery_timer.tick(), if engine.recovering && engine.is_active => engine.check_recovery().await,
             _ = engine.overdue_timer.tick() => engine.check_overdue().await,
             Ok(()) = background.lease_until.changed() => {}
             () = tokio::time::sleep_until(resumes_at.unwrap_or(receives_at)), if resumes_at.is_some() => {}
-            delivered = next, if engine.has_lease && capacity > 0 => engine.on_deliveries(delivered).await,
+            delivered = next, if engine.is_active && capacity > 0 => engine.on_deliveries(delivered).await,
         }
     }
     engine.drain().await;
     engine.responder.release().await;
     background.release(RELEASE_WITHIN).await;
     engine.parts.progress.ready.set(false);
-    engine.has_lease = false;
+    engine.is_active = false;
     engine.report();
-    Ok(engine.counters)
+    Ok(engine.parts.progress.status().counters)
 }
 
 struct Engine {
@@ -103,8 +108,8 @@ struct Engine {
     outage: Outage,
     tasks: JoinSet<Ended>,
     counters: ConsumerCounters,
-    /// Whether this process holds the lease.
-    has_lease: bool,
+    /// Whether this process holds the lease, or needs none.
+    is_active: bool,
     /// The lease's expiry when it was last checked.
     lease_until: Duration,
     /// Some outstanding deliveries may not have arrived, so no handler starts.
@@ -118,6 +123,8 @@ struct Engine {
     keep: tokio::time::Interval,
     recovery_timer: tokio::time::Interval,
     overdue_timer: tokio::time::Interval,
+    revocation_timer: tokio::time::Interval,
+    default_source: DefaultSource,
 }
 
 impl Engine {
@@ -135,7 +142,7 @@ impl Engine {
             outage: Outage::new(parts.progress.clone()),
             tasks: JoinSet::new(),
             counters: ConsumerCounters::default(),
-            has_lease: false,
+            is_active: false,
             lease_until: Duration::ZERO,
             recovering: true,
             begins_at: Instant::now(),
@@ -145,6 +152,8 @@ impl Engine {
             keep: timer(parts.subscription.ack_wait() / 3),
             recovery_timer: timer(RECOVERY_CHECK_EVERY),
             overdue_timer: timer(OVERDUE_CHECK_EVERY),
+            revocation_timer: timer(REVOCATION_CHECK_EVERY),
+            default_source: DefaultSource::default(),
             parts,
         }
     }
@@ -155,8 +164,9 @@ impl Engine {
 
     fn report(&self) {
         self.parts.progress.update(|status| {
-            status.is_active = self.has_lease;
+            status.is_active = self.is_active;
             status.counters = self.counters;
+            status.counters.gone += status.backlog.deleted;
             status.running = self.queues.running() as u64;
             status.buffered = self.queues.buffered() as u64;
         });
@@ -170,6 +180,9 @@ impl Engine {
                 Err(error) if error.kind() == ErrorKind::Invalid => return Err(error),
                 Err(error) => {
                     tracing::warn!(consumer = self.parts.name.as_str(), %error, "not ready yet");
+                    self.parts
+                        .progress
+                        .update(|status| status.broker_outage = Some(error.to_string()));
                     tokio::time::sleep(self.broker_failed().min(OUTAGE_WAIT_MAX)).await;
                 }
             }
@@ -182,8 +195,9 @@ impl Engine {
         let now = self.parts.clock.since_boot();
         let has_expired = now >= self.lease_until;
         self.lease_until = *background.lease_until.borrow_and_update();
-        let has_lease = now < self.lease_until;
-        if self.has_lease && !has_lease {
+        // Where the broker divides the keys, the lease only decides who handles requeued messages.
+        let is_active = now < self.lease_until || self.parts.subscription.divides_keys();
+        if self.is_active && !is_active {
             let cause = if has_expired {
                 "the consumer lease expired before the store renewed it"
             } else {
@@ -195,14 +209,15 @@ impl Engine {
             self.queues = KeyQueues::default();
             self.retries = Retries::new();
             self.outage.forget();
+            self.parts.progress.update(|status| status.broker_outage = None);
             self.responder.release().await;
             self.recovering = true;
         }
-        if has_lease && !self.has_lease {
+        if is_active && !self.is_active {
             self.recovering = self.ordered();
             self.parts.progress.ready.set(true);
         }
-        self.has_lease = has_lease;
+        self.is_active = is_active;
     }
 
     /// Returns how many more messages fit in memory. The size of the next batch is not known in
@@ -216,7 +231,7 @@ impl Engine {
 
     fn begin_work(&mut self) {
         let max = self.parts.settings.in_flight_max;
-        while self.has_lease
+        while self.is_active
             && !self.recovering
             && Instant::now() >= self.begins_at
             && self.queues.running() < max
@@ -229,23 +244,68 @@ impl Engine {
     async fn on_deliveries(&mut self, delivered: Result<Vec<Delivery>>) {
         match delivered {
             Ok(deliveries) => {
-                self.broker_failures_in_a_row = 0;
+                self.broker_responded();
                 self.responder.flush_acks().await;
                 if self.store_failures_in_a_row == 0 {
                     self.parts.progress.ready.set(true);
                 }
-                let ordered = self.ordered();
-                self.recovering |= ordered && self.parts.subscription.take_gap();
+                self.recovering |= self.ordered() && self.parts.subscription.take_gap();
                 for delivery in deliveries {
-                    self.queues.deliver(delivery, ordered);
+                    self.enqueue(delivery);
                 }
             }
             Err(error) => {
                 let wait = self.broker_failed();
                 self.receives_at = Instant::now() + wait.min(OUTAGE_WAIT_MAX);
-                tracing::info!(consumer = self.parts.name.as_str(), %error, "no deliveries");
+                self.report_broker_failure(&error);
                 self.recovering = self.ordered();
             }
+        }
+    }
+
+    fn enqueue(&mut self, delivery: Delivery) {
+        let position = Position::Broker(delivery.position);
+        let is_last_chance = self.parts.subscription.is_last_chance(&delivery);
+        self.default_source.check(self.parts.name.as_str(), &delivery);
+
+        self.queues.deliver(delivery, self.ordered());
+        if is_last_chance {
+            self.queues.mark_last_chance(position);
+        }
+    }
+
+    fn drop_revoked(&mut self) {
+        for position in self.parts.subscription.take_revoked() {
+            self.queues.revoke(Position::Broker(position));
+        }
+    }
+
+    fn broker_responded(&mut self) {
+        if std::mem::take(&mut self.broker_failures_in_a_row) == 0 {
+            return;
+        }
+
+        if self.parts.progress.update(|status| status.broker_outage.take()).is_some() {
+            let consumer = self.parts.name.as_str();
+            tracing::info!(event = "broker_up", consumer, "reading from the broker again");
+        }
+    }
+
+    fn report_broker_failure(&self, error: &Error) {
+        let consumer = self.parts.name.as_str();
+        if self.broker_failures_in_a_row == 1 {
+            if matches!(error.kind(), ErrorKind::Unreachable | ErrorKind::Locked) {
+                tracing::info!(consumer, %error, "reconnecting to the broker");
+            } else {
+                tracing::warn!(consumer, %error, "failed to read from the broker");
+            }
+            return;
+        }
+
+        let progress = &self.parts.progress;
+        let previous = progress.update(|status| status.broker_outage.replace(error.to_string()));
+        if previous.is_none() {
+            tracing::error!(event = "broker_down", consumer, %error, "cannot read from the broker");
         }
     }
 
@@ -292,133 +352,6 @@ impl Engine {
         }
     }
 
-    /// Records what a result shows about the handler's receiver, and judges a failed publish.
-    fn judge(&mut self, position: Position, started_at: Instant, end: &End) -> Option<Verdict> {
-        let receiver = &mut self.retries.receiver;
-        match end {
-            End::Handled(_) => receiver.accepted(position, started_at),
-            End::Quarantined => receiver.settled(position),
-            End::Unpublished(_, error) => {
-                let (alone, backoff) = (self.queues.running() == 1, self.parts.settings.backoff);
-                return Some(receiver.failed(position, error, (started_at, alone), backoff));
-            }
-            _ => {}
-        }
-        None
-    }
-
-    async fn ended(&mut self, ended: Option<Ended>) {
-        let Some(Ended { work, started_at, end }) = ended else { return };
-        let position = work.position;
-        let verdict = self.judge(position, started_at, &end);
-        if let (Some(Verdict::Attempt), End::Unpublished(error, _)) = (verdict, &end) {
-            self.tasks.spawn(Arc::clone(&self.executor).count_attempt(work, error.clone()));
-            return;
-        }
-        let was_retry = self.retries.ended(position);
-        if was_retry {
-            // Without key order, returning a message costs an attempt and may dead-letter it.
-            self.retries.are_failing = matches!(end, End::Failed(_) | End::Unavailable(_))
-                || (matches!(end, End::Postponed(..) | End::Unpublished(..)) && self.ordered());
-        }
-        if !matches!(end, End::StoreFailed(_) | End::Unavailable(_)) {
-            self.store_failures_in_a_row = 0;
-        }
-        let consumer = self.parts.name.as_str();
-        if matches!(end, End::Handled(_) | End::Failed(_) | End::Quarantined)
-            && !self.retries.receiver.is_down()
-        {
-            self.outage.responded(consumer);
-        }
-        match end {
-            End::Handled(handled) => {
-                let outcome = match handled {
-                    Handled::First => "handled",
-                    Handled::Repeat => "repeat",
-                };
-                tracing::debug!(consumer, outcome, "message consumed");
-                self.counters.handled += u64::from(handled == Handled::First);
-                self.counters.repeats += u64::from(handled == Handled::Repeat);
-                self.acknowledge(position).await;
-            }
-            End::Quarantined => {
-                self.counters.quarantined += 1;
-                if let Some(receipt) = self.queues.settle(position) {
-                    self.responder.terminate(&receipt).await;
-                }
-            }
-            End::Failed(error) => {
-                let failure = (self.parts.clock.now(), error);
-                self.parts.progress.update(|status| status.last_failure = Some(failure));
-                self.counters.retried += 1;
-                let failures = self.queues.failures(position).saturating_add(1);
-                let wait = self.parts.settings.backoff.wait_with_jitter(failures);
-                self.return_message(position, true, wait).await;
-            }
-            End::StoreFailed(error) | End::Unavailable(error) => {
-                self.store_failed(position, was_retry, &error);
-            }
-            End::Unpublished(..) if verdict != Some(Verdict::Outage) => {
-                self.parts.progress.update(|status| status.postponed += 1);
-                self.queues.put_back(position);
-            }
-            End::Unpublished(text, error) => {
-                let pause = error.class().requested_delay().unwrap_or_default();
-                self.postpone(position, was_retry, &text, pause);
-            }
-            End::Postponed(error, pause) => self.postpone(position, was_retry, &error, pause),
-        }
-    }
-
-    fn store_failed(&mut self, position: Position, was_retry: bool, error: &str) {
-        let consumer = self.parts.name.as_str();
-        tracing::warn!(consumer, %error, "the store is unavailable; will retry");
-        self.counters.store_failures += 1;
-        self.store_failures_in_a_row = self.store_failures_in_a_row.saturating_add(1);
-        // One failure may be just a deadlock; more count as an outage.
-        if self.store_failures_in_a_row > 1 {
-            self.parts.progress.ready.set(false);
-        }
-        self.back_off(position, was_retry, self.store_failures_in_a_row);
-    }
-
-    /// Keeps a message through an outage of a service that the handler needs.
-    fn postpone(&mut self, position: Position, was_retry: bool, error: &str, pause: Duration) {
-        let failures = self.outage.failed(self.parts.name.as_str(), error, pause);
-        self.back_off(position, was_retry, failures);
-        self.begins_at = self.begins_at.max(Instant::now() + pause);
-    }
-
-    /// Keeps a message for a retry that costs no attempt, and delays the next handlers.
-    fn back_off(&mut self, position: Position, was_retry: bool, failures_in_a_row: u32) {
-        self.queues.put_back(position);
-        // Without jitter at the limit, one message could meet a restarting receiver every time.
-        let Backoff { first, max } = self.parts.settings.backoff;
-        let backoff = Backoff { first, max: max.min(OUTAGE_WAIT_MAX) };
-        self.retries.not_before = Instant::now() + backoff.wait_with_jitter(failures_in_a_row);
-        // A message that fails again says nothing about the untried ones.
-        if !was_retry {
-            self.begins_at = self.begins_at.max(self.retries.not_before);
-        }
-    }
-
-    async fn acknowledge(&mut self, position: Position) {
-        let receipt = self.queues.settle(position);
-        match position {
-            Position::Broker(_) => {
-                if let Some(receipt) = receipt {
-                    self.responder.acknowledge(receipt).await;
-                }
-            }
-            Position::Quarantine(n) => {
-                if let Err(error) = self.parts.store.settle_requeued(n).await {
-                    // The entry will be read again, and the inbox will detect the duplicate.
-                    tracing::debug!(%error, "failed to remove a handled message from quarantine");
-                }
-            }
-        }
-    }
-
     /// Ends recovery once every outstanding delivery is in memory or was returned by this process.
     async fn check_recovery(&mut self) {
         self.responder.flush_acks().await;
@@ -427,7 +360,7 @@ impl Engine {
             Err(error) => {
                 // Record the failure here: while this call blocks, the receive branch may not run.
                 self.broker_failed();
-                tracing::debug!(%error, "failed to query the broker for outstanding deliveries");
+                self.report_broker_failure(&error);
             }
         }
     }
@@ -480,12 +413,15 @@ impl Engine {
         self.tasks.shutdown().await;
         self.executor.mark_cancelled();
         drop(tokio::time::timeout(RELEASE_WITHIN, self.executor.delete_markers()).await);
-        let mut receipts: Vec<Receipt> = self.queues.clear();
-        // Also return deliveries that were sent but not yet read, after the earlier ones.
-        let last = tokio::time::timeout(RELEASE_WITHIN, self.parts.subscription.next(0));
-        if let Ok(Ok(sent)) = last.await {
-            receipts.extend(sent.into_iter().map(|delivery| delivery.receipt));
+
+        // Deliveries that were sent but not yet read are returned too.
+        let last = tokio::time::timeout(RELEASE_WITHIN, self.parts.subscription.next(0)).await;
+        for delivery in last.into_iter().flatten().flatten() {
+            self.enqueue(delivery);
         }
+        self.rescue_all().await;
+
+        let receipts = self.queues.clear();
         self.responder.flush_acks().await;
         self.responder.give_back(receipts, Duration::ZERO).await;
         // This query follows all earlier responses, so its reply confirms that they arrived.
