@@ -37,6 +37,13 @@ impl Broker {
         let stored = Stored { message, delivered: 0, due: Some(Instant::now()) };
         self.0.lock().unwrap().insert(self.1.fetch_add(1, Ordering::Relaxed), stored);
     }
+
+    /// How many messages wait for a consumer, and how many a consumer holds.
+    pub(crate) fn counts(&self) -> (usize, usize) {
+        let all = self.0.lock().unwrap();
+        let waiting = all.values().filter(|stored| stored.due.is_some()).count();
+        (waiting, all.len() - waiting)
+    }
 }
 
 #[async_trait]

@@ -7,6 +7,7 @@ mod crashing_receiver;
 mod cron;
 mod feed;
 mod idle;
+mod intake;
 mod memory;
 mod precedence;
 mod reactor;

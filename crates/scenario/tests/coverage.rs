@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::entries::{self, Command, Conduct, Entry, Setting};
+use crate::entries::{self, Command, Conduct, Entry, Intake, Setting};
 
 /// With this many seeds, every entry must take effect.
 const SEEDS_FOR_ENTRIES: u64 = 400;
@@ -77,7 +77,7 @@ fn assert_drawn<E: Entry>(names: impl IntoIterator<Item: AsRef<str>>) {
 
     for name in names.iter().map(AsRef::as_ref) {
         assert!(
-            E::PUBLIC_NAMES.contains(&name),
+            E::PUBLIC_NAMES.contains(&name) || Intake::PUBLIC_NAMES.contains(&name),
             "no scenario draws `{name}`; add it to entries.rs"
         );
     }

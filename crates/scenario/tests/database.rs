@@ -89,6 +89,7 @@ impl Database {
                 Store::new(memory.clone())
                     .with_deliveries(memory.deliveries())
                     .with_barriers(memory.clone())
+                    .with_inbox(memory.clone())
                     .with_pauses(memory.clone())
                     .with_retention(memory)
             }

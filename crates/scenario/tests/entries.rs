@@ -68,6 +68,18 @@ entries! {
         ThrowsAtSignal,
     }
 
+    /// What happens between a broker and its subscriber.
+    Intake {
+        Broker "broker",
+        /// A producer publishes a message again.
+        Duplicate,
+        /// The broker forgets all acknowledgements.
+        Rewind,
+        /// Every worker reads every message, as in a rebalance that never ends.
+        SeveralReaders,
+        SmallBacklog,
+    }
+
     /// A property of a message.
     Shape {
         Keyless,

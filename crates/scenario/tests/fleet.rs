@@ -11,12 +11,13 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
+use crate::broker;
 use crate::database::Database;
-use crate::entries::{Fault, Feature, Setting};
+use crate::entries::{Fault, Feature, Intake, Setting};
 use crate::handler::Model;
 use crate::ledger::{NEVER, Process};
 use crate::link::Link;
-use crate::scenario::Definition;
+use crate::scenario::{Definition, REMOTE};
 use crate::world::World;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -233,6 +234,9 @@ impl Host {
         if world.scenario.has(Feature::Target) {
             builder = builder.routes(Routes::single(link).unless_subscribed().resolving_members());
         }
+        if world.scenario.intake.contains(&Intake::SmallBacklog) {
+            builder = builder.intake_backlog_max(3);
+        }
         if !self.makes_ticks {
             builder = builder.without_ticks();
         }
@@ -259,6 +263,9 @@ impl Host {
         }
         .unwrap();
 
+        if definition.name == REMOTE {
+            subscriber = subscriber.broker(broker::subscribe(&self.world));
+        }
         for (&setting, &value) in &definition.settings {
             let time = self.world.beats(value);
             subscriber = match setting {

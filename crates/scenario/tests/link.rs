@@ -8,9 +8,9 @@ use async_trait::async_trait;
 use sendoff_core::store::RetainedMessage;
 use sendoff_core::store::delivery::{
     BatchMember, BatchStore, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryStore,
-    EndedDelivery, Exchange, Followers, HistoryOf, MemberResult, MemberStore, Original, Peers,
-    Period, Queues, ScheduleChange, ScheduleState, ScheduleStore, Snapshot, SubscriberAdmin,
-    Subscribers, UndeliveredMember, Update, WorkerReport,
+    EndedDelivery, Exchange, Followers, HistoryOf, Incoming, IntakeStore, MemberResult,
+    MemberStore, Original, Peers, Period, Queues, ScheduleChange, ScheduleState, ScheduleStore,
+    Snapshot, SubscriberAdmin, Subscribers, UndeliveredMember, Update, WorkerReport,
 };
 use sendoff_core::time::Timestamp;
 use sendoff_core::{Error, ErrorKind, Message, PublishError, Publisher, Result};
@@ -51,6 +51,10 @@ impl Link {
 
     fn delivery_store(&self) -> &dyn DeliveryStore {
         &*self.store
+    }
+
+    fn intake_store(&self) -> &dyn IntakeStore {
+        self.store.intake().unwrap()
     }
 
     fn schedule_store(&self) -> &dyn ScheduleStore {
@@ -96,6 +100,10 @@ forward! {
         self.store.batches()
     }
 
+    fn intake(&self) -> Option<&dyn IntakeStore> {
+        Some(self)
+    }
+
     fn schedules(&self) -> Option<&dyn ScheduleStore> {
         Some(self)
     }
@@ -126,6 +134,13 @@ forward! {
         read_schedules(schedules: [&[(&str, i64)]]) -> Vec<ScheduleState>;
         change_schedule(change: [&ScheduleChange]) -> bool;
         remove_schedule(name: [&str]) -> ();
+    }
+}
+
+forward! {
+    IntakeStore to intake_store {
+        take_in(subscriber: [&str], messages: [&[Incoming]]) -> ();
+        pending(subscriber: [&str], rows_max: [u64]) -> (u64, u64);
     }
 }
 

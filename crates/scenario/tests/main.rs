@@ -10,6 +10,7 @@
 //! - `SENDOFF_SIMULATION_TALLY`: if set, go on after a failure, and count the violations by kind.
 #![cfg(test)]
 
+mod broker;
 mod coverage;
 mod database;
 mod entries;

@@ -88,6 +88,9 @@ async fn remaining_work(world: &World, rows: &[Row], healed_at: Moment) -> Optio
     if let Some(row) = rows.iter().find(|row| !is_newest_tick(row)) {
         return Some(format!("{} stays {:?}", row.job, row.state));
     }
+    if let Some(message) = world.broker.borrow().first_unacknowledged() {
+        return Some(format!("{} stays at the broker", message.id()));
+    }
     if let Some(message) = quarantine.first() {
         return Some(format!("{} stays quarantined", message.id));
     }

@@ -7,7 +7,9 @@ use std::fmt;
 
 use fastrand::Rng;
 
-use crate::entries::{Command, Conduct, Entry, Extent, Fault, Feature, Plan, Setting, Shape};
+use crate::entries::{
+    Command, Conduct, Entry, Extent, Fault, Feature, Intake, Plan, Setting, Shape,
+};
 
 pub(crate) const TOPICS: [&str; 2] = ["changed", "deleted"];
 pub(crate) const OTHER_TOPIC: &str = "other";
@@ -15,12 +17,16 @@ pub(crate) const CONTINUATION_TOPIC: &str = "finished";
 pub(crate) const KEYS: [&str; 3] = ["ada", "bob", "cy"];
 pub(crate) const RETIRED: &str = "retired";
 pub(crate) const FINISHER: &str = "finisher";
+/// The name and the topic of the subscriber that reads from the broker.
+pub(crate) const REMOTE: &str = "remote";
 
 #[derive(Debug)]
 pub(crate) struct Scenario {
     pub(crate) workers: usize,
     pub(crate) concurrency: usize,
     pub(crate) features: Vec<Feature>,
+    /// Empty without a broker.
+    pub(crate) intake: Vec<Intake>,
     /// The subscribers at the start, and after each deploy that changes them.
     pub(crate) versions: Vec<Vec<Definition>>,
     /// Each event follows a wait, in tenths of a beat.
@@ -44,6 +50,7 @@ pub(crate) struct Definition {
 #[derive(Debug)]
 pub(crate) enum Event {
     Send(Vec<Draft>),
+    Publish(Vec<Draft>),
     FanOut(Vec<Plan>, Vec<Draft>),
     Command(Command),
     Fault(Fault),
@@ -94,7 +101,8 @@ impl Scenario {
             events[place].0 = 800;
         }
 
-        Self {
+        let mut scenario = Self {
+            intake: Vec::new(),
             workers: swarm.pick(&[1, 1, 1, 2, 2, 3]),
             concurrency: swarm.pick(&[1, 2, 4]),
             features: half(&mut swarm.rng),
@@ -102,6 +110,34 @@ impl Scenario {
             wakes_on_send: seed.is_multiple_of(2),
             versions,
             events,
+        };
+        if seed.is_multiple_of(3) {
+            scenario.add_broker(&mut swarm);
+        }
+        scenario
+    }
+
+    /// Adds a subscriber that gets from a broker what the first one gets from the outbox.
+    fn add_broker(&mut self, swarm: &mut Swarm) {
+        self.intake = half(&mut swarm.rng);
+        self.intake.push(Intake::Broker);
+
+        for version in &mut self.versions {
+            version.push(Definition { name: REMOTE, topics: vec![REMOTE], ..version[0].clone() });
+        }
+
+        let to_remote = |draft: &Draft| Draft {
+            topic: REMOTE,
+            shape: draft.shape.filter(|shape| matches!(shape, Shape::Keyless | Shape::Forwarded)),
+            ..*draft
+        };
+        for (wait, event) in std::mem::take(&mut self.events) {
+            let copy = match &event {
+                Event::Send(drafts) => Some(Event::Publish(drafts.iter().map(to_remote).collect())),
+                _ => None,
+            };
+            self.events.push((wait, event));
+            self.events.extend(copy.map(|event| (0, event)));
         }
     }
 

@@ -30,6 +30,16 @@ pub(crate) async fn send(world: &World, drafts: &[Draft]) {
     additions.record(world);
 }
 
+pub(crate) fn publish(world: &World, drafts: &[Draft]) {
+    let mut additions = Additions::new(world);
+    let prefix = format!("r{:03}", world.ledger().sent.len());
+
+    for message in additions.messages(world, &prefix, drafts, None) {
+        crate::broker::publish(world, message);
+    }
+    additions.record(world);
+}
+
 pub(crate) async fn fan_out(world: &World, plans: &[Plan], drafts: &[Draft]) {
     let id = format!("b{}", world.ledger().batches.len());
     let mut builder = plan(&id);

@@ -10,6 +10,7 @@ use sendoff_core::time::{Clock, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
+use crate::broker::Log;
 use crate::database::{Backend, Database};
 use crate::entries::{Fault, Feature, Setting};
 use crate::fleet::Fleet;
@@ -31,6 +32,7 @@ pub(crate) struct World {
     pub(crate) origin: Timestamp,
     /// True once every handler succeeds.
     pub(crate) is_healed: watch::Sender<bool>,
+    pub(crate) broker: watch::Sender<Log>,
     ledger: Mutex<Ledger>,
 }
 
@@ -58,11 +60,13 @@ impl World {
 
         let mut ledger = Ledger::default();
         scenario.features.iter().for_each(|feature| ledger.reach(*feature));
+        scenario.intake.iter().for_each(|entry| ledger.reach(*entry));
         ledger.now();
 
         Arc::new(Self {
             origin: clock.now(),
             is_healed: watch::Sender::new(false),
+            broker: watch::Sender::default(),
             ledger: Mutex::new(ledger),
             scenario,
             database,
@@ -78,6 +82,7 @@ impl World {
             self.watch_for(self.beats(*tenths) / 10).await;
             match event {
                 Event::Send(drafts) => sender::send(&self, drafts).await,
+                Event::Publish(drafts) => sender::publish(&self, drafts),
                 Event::FanOut(plans, drafts) => sender::fan_out(&self, plans, drafts).await,
                 Event::Command(command) => operator::run(&self, *command).await,
                 Event::Fault(fault) => fleet.suffer(*fault).await,

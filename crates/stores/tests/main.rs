@@ -7,6 +7,7 @@ mod dynamodb;
 #[cfg(feature = "postgres")]
 mod environment;
 mod handler_cases;
+mod intake;
 mod large_writes;
 mod message_status;
 mod mysql;

@@ -70,6 +70,17 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations: { summary: "Hung calls have stopped subscriber {{ $labels.subscriber }} on {{ $value }} of its workers" }
+      - alert: SubscriberIsNotReading
+        expr: max by (subscriber) (sendoff_subscriber_state{job="sendoff", state="not_reading"}) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations: { summary: "Subscriber {{ $labels.subscriber }} cannot read from its broker" }
+      - alert: SubscriberIsFull
+        # The range bridges the moments in which it reads again.
+        expr: max by (subscriber) (max_over_time(sendoff_subscriber_state{job="sendoff", state="full"}[1m])) > 0
+        for: 3m
+        labels: { severity: warning }
+        annotations: { summary: "Subscriber {{ $labels.subscriber }} has a full backlog, so messages wait at its broker" }
       - alert: SubscriberIsThrottled
         # The range bridges the gaps between successive pauses.
         expr: >-

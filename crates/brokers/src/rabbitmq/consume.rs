@@ -258,7 +258,13 @@ impl Feed for QueueFeed {
     }
 
     async fn backlog(&self) -> Result<BrokerBacklog> {
-        let Some(member) = self.member() else { return Ok(BrokerBacklog::default()) };
+        let Some(member) = self.member() else {
+            let connection = self.connector.connect().await?;
+            let found =
+                self.connector.within(CONSUMING, find_queue(&connection.amqp, &self.queue)).await;
+            connection.close().await;
+            return Ok(BrokerBacklog::of(found?.message_count().into()));
+        };
 
         // It has a channel of its own, because a refusal would close that of the deliveries.
         let find = find_queue(&member.connection.amqp, &self.queue);

@@ -116,11 +116,22 @@ fn schedules(all: &[Subscriber]) -> Option<String> {
     Some(text)
 }
 
+/// A row for each subscriber with a broker, if there is any.
+fn brokers(all: &[Subscriber]) -> Option<String> {
+    let rows = Vec::from_iter(all.iter().filter_map(|subscriber| {
+        let broker = subscriber.broker.as_ref()?;
+        let lag = cell(broker.lag.map(grouped).as_deref());
+        Some(vec![subscriber.name.clone(), broker.address.clone(), lag, grouped(broker.ignored)])
+    }));
+    (!rows.is_empty()).then(|| table(&["name", "broker", "waiting there", "other topics"], &rows))
+}
+
 async fn list(configuration: &Configuration, store: &Store, format: Format) -> CommandResult {
     let (registered, all) = read(configuration, store).await?;
     let all = Vec::from_iter(all.iter().map(Subscriber::from));
     let mut text = if all.is_empty() { "no subscribers".to_owned() } else { rows(&all) };
     text.extend(schedules(&all).map(|schedules| format!("\n{schedules}")));
+    text.extend(brokers(&all).map(|brokers| format!("\n{brokers}")));
     if !all.is_empty() && registered.has_targets() {
         text.push_str(&format!(
             "\nThis outbox also has targets, whose messages wait while no relay or worker publishes to them.\n\
@@ -153,6 +164,7 @@ async fn show(
     let only = std::slice::from_ref(&details.subscriber);
     let trigger = schedules(only).unwrap_or_else(|| format!("topics  {topics}"));
     let mut parts = vec![rows(only), trigger, format!("hosts   {hosts}\n")];
+    parts.extend(brokers(only));
     let running = details.running.iter().map(|one| {
         vec![
             one.id.clone(),

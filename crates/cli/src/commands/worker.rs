@@ -84,9 +84,16 @@ async fn serve(
     if configuration.text(&settings::RELAY_SCHEDULES) == Some("off") {
         builder = builder.without_ticks();
     }
+
+    let options = configuration.options();
+    builder = builder.intake_backlog_max(options.count(&settings::RELAY_INTAKE_BACKLOG_MAX)?);
     let mut targets = Vec::new();
     for subscription in &start.subscribers {
-        builder = builder.subscribe(application.subscriber(subscription)?);
+        let mut subscriber = application.subscriber(subscription)?;
+        if let Some(broker) = subscription.broker.as_ref().filter(|_| !start.is_for_test()) {
+            subscriber = subscriber.broker(broker.subscribe(&subscription.name, &options).await?);
+        }
+        builder = builder.subscribe(subscriber);
         targets.push((subscription.name.clone(), format!("worker:{}", subscription.name)));
     }
     if let Some(routes) = routes(configuration)? {

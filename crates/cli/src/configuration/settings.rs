@@ -69,6 +69,8 @@ settings! { RELAY:
         .help("How long to keep fetching new messages after a stop signal");
     RELAY_SCHEDULES = Setting::new("relay.schedules", Kind::Word(&["on", "off"]))
         .default("on").help("Whether a worker makes the ticks of its schedules");
+    RELAY_INTAKE_BACKLOG_MAX = Setting::new("relay.intake_backlog_max", Kind::Count)
+        .default("50000").help("Deliveries at which a worker's subscriber stops reading from its broker");
     RELAY_CANCEL_AFTER = Setting::new("relay.cancel_after", Kind::Duration)
         .default("10s").flag("cancel-after", "DURATION")
         .help("When to cancel in-flight publishes after a stop signal; longer than the drain");

@@ -1,6 +1,7 @@
 //! The pipes of `sendoff worker`, through which a [`sendoff::Worker`] calls handlers in the parent process.
 
 mod application;
+mod broker;
 mod drain;
 mod health;
 mod hints;

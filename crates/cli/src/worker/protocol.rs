@@ -11,6 +11,7 @@ use sendoff::worker::{self, Delivery, GiveUp, Subscriber};
 use sendoff::{Error, Message, PublishError};
 use serde::{Deserialize, Serialize};
 
+use super::broker::BrokerUrl;
 use super::schedule::Times;
 use crate::log::Record;
 
@@ -43,6 +44,7 @@ pub(crate) struct Pool {
 pub(crate) struct Subscription {
     pub(crate) name: String,
     pub(super) topics: Vec<String>,
+    pub(crate) broker: Option<BrokerUrl>,
     pub(super) timeout_ms: u64,
     pub(super) attempts_max: Option<u32>,
     pub(super) batch_max: Option<usize>,

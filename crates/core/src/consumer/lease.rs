@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 
-use super::{ConsumerStore, Parts};
+use super::{ConsumerProgress, ConsumerStore, Parts};
 use crate::error::Result;
 use crate::inbox::{Claim, ConsumerName};
 
@@ -18,6 +18,7 @@ pub(super) struct Lease {
     name: ConsumerName,
     store: Arc<dyn ConsumerStore>,
     duration: Duration,
+    progress: ConsumerProgress,
     claim: Option<Claim>,
     /// The owner also claims its address. A standby that can claim its own has a different one.
     address: String,
@@ -31,6 +32,7 @@ impl Lease {
             name: parts.name.clone(),
             store: Arc::clone(&parts.store),
             duration: parts.settings.lease,
+            progress: parts.progress.clone(),
             claim: None,
             address: parts.subscription.address().to_owned(),
             address_claim: None,
@@ -40,7 +42,11 @@ impl Lease {
 
     /// Acquires or extends the lease, and returns whether this process has it.
     pub(super) async fn renew(&mut self) -> Result<bool> {
-        self.claim = self.hold(LEASE_ID, self.claim.as_ref()).await?;
+        let held = self.hold(LEASE_ID, self.claim.as_ref()).await;
+        self.progress
+            .update(|status| status.lease_failure = held.as_ref().err().map(ToString::to_string));
+
+        self.claim = held?;
         Ok(self.claim.is_some())
     }
 

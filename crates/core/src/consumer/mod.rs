@@ -31,6 +31,7 @@ mod receiver;
 mod responder;
 mod retries;
 mod settings;
+mod sink;
 mod step;
 mod timeout;
 mod work;
@@ -45,6 +46,7 @@ pub use isolation::Isolation;
 pub use port::{BrokerBacklog, Delivery, DeliveryContent, Outstanding, Receipt, Subscription};
 pub use progress::{ConsumerProgress, ConsumerStatus};
 pub use settings::{ConsumerSettings, KeyOrder};
+pub(crate) use sink::{BulkStep, Sink};
 pub use step::{DeliveryClaim, Handled, HandlerError, Handling, Step, StepError};
 pub(crate) use timeout::{ENDS_WITHIN, run_within};
 
@@ -62,19 +64,19 @@ impl<T: InboxAdmin + ClaimAdmin> ConsumerStore for T {}
 /// Handles the messages of a subscription. See [`crate::consumer`].
 #[must_use = "a consumer does nothing until it runs"]
 pub struct Consumer {
-    parts: Parts,
+    pub(crate) parts: Parts,
 }
 
 /// A consumer's dependencies and settings.
 pub(crate) struct Parts {
-    name: ConsumerName,
-    subscription: Arc<dyn Subscription>,
-    store: Arc<dyn ConsumerStore>,
-    step: Arc<dyn Step>,
-    settings: ConsumerSettings,
-    clock: Clock,
-    progress: ConsumerProgress,
-    counts_crashes: bool,
+    pub(crate) name: ConsumerName,
+    pub(crate) subscription: Arc<dyn Subscription>,
+    pub(crate) store: Arc<dyn ConsumerStore>,
+    pub(crate) sink: Sink,
+    pub(crate) settings: ConsumerSettings,
+    pub(crate) clock: Clock,
+    pub(crate) progress: ConsumerProgress,
+    pub(crate) counts_crashes: bool,
 }
 
 impl fmt::Debug for Consumer {
@@ -99,17 +101,13 @@ impl Consumer {
         settings: ConsumerSettings,
     ) -> Result<Self> {
         settings.check()?;
-        let progress = ConsumerProgress::default();
-        progress.update(|status| {
-            status.name = name.to_string();
-            status.from = subscription.address().to_owned();
-        });
+        let progress = ConsumerProgress::of(name, &*subscription);
         Ok(Self {
             parts: Parts {
                 name: name.clone(),
                 subscription,
                 store,
-                step,
+                sink: Sink::Single(step),
                 settings,
                 clock: Clock::system(),
                 progress,

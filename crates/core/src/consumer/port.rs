@@ -95,6 +95,16 @@ pub trait Subscription: fmt::Debug + Send + Sync + 'static {
         false
     }
 
+    /// Whether positions follow the order of the messages, as [`super::KeyOrder::Kept`] needs.
+    fn is_ordered(&self) -> bool {
+        true
+    }
+
+    /// Whether messages can stay unacknowledged for any time, without reaching a limit of the broker.
+    fn can_hold(&self) -> bool {
+        false
+    }
+
     /// Whether the broker divides the keys among the processes, so that all can be active.
     fn divides_keys(&self) -> bool {
         false

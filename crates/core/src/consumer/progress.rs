@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::{BrokerBacklog, ConsumerCounters, ConsumerReadiness};
+use super::{BrokerBacklog, ConsumerCounters, ConsumerReadiness, Subscription};
+use crate::inbox::ConsumerName;
 use crate::time::Timestamp;
 
 /// A handle to a consumer's state. Clones share it.
@@ -37,11 +38,22 @@ pub struct ConsumerStatus {
     pub last_failure: Option<(Timestamp, String)>,
     /// The latest error of an ongoing failure to start, or to read from the broker.
     pub broker_outage: Option<String>,
+    /// Why the last attempt to acquire or renew the lease failed.
+    pub(crate) lease_failure: Option<String>,
     /// What the broker last reported to this process, while it was active.
     pub backlog: BrokerBacklog,
 }
 
 impl ConsumerProgress {
+    pub(crate) fn of(name: &ConsumerName, subscription: &dyn Subscription) -> Self {
+        let progress = Self::default();
+        progress.update(|status| {
+            status.name = name.to_string();
+            status.from = subscription.address().to_owned();
+        });
+        progress
+    }
+
     /// Returns the current state.
     #[must_use]
     pub fn status(&self) -> ConsumerStatus {

@@ -3,7 +3,7 @@
 //! Only the head of a queue may be handled. A message that was returned to the broker keeps its
 //! place, so later messages wait for its redelivery.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,6 +53,7 @@ impl Buffered {
             undecodable: self.undecodable.clone(),
             failures: self.failures,
             suspect: self.suspect,
+            others: Vec::new(),
         }
     }
 }
@@ -78,6 +79,8 @@ pub(super) struct Work {
     pub(super) failures: u32,
     /// A process may have crashed while handling it.
     pub(super) suspect: bool,
+    /// Further messages for the same call of a bulk step, in order.
+    pub(super) others: Vec<(Position, Arc<Message>)>,
 }
 
 /// All queues.
@@ -281,6 +284,26 @@ impl KeyQueues {
         buffered.running = true;
         self.running += 1;
         Some(buffered.to_work(position))
+    }
+
+    /// The deliveries that may directly follow the one running message, oldest first.
+    pub(super) fn others(&self, max: usize) -> Vec<(Position, Arc<Message>)> {
+        let mut blocked_keys = HashSet::new();
+        let mut others = Vec::new();
+
+        for (&position, key) in &self.keys {
+            match (position, self.slot(position)) {
+                _ if others.len() == max => break,
+                (_, Some(Slot::Buffered(buffered))) if buffered.running => {}
+                (Position::Broker(_), Some(Slot::Buffered(buffered)))
+                    if buffered.undecodable.is_none() && !blocked_keys.contains(key) =>
+                {
+                    others.push((position, Arc::clone(&buffered.message)));
+                }
+                _ => _ = blocked_keys.insert(key),
+            }
+        }
+        others
     }
 
     pub(super) fn mark_last_chance(&mut self, position: Position) {

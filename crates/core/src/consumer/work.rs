@@ -9,7 +9,7 @@ use super::crashes::{CrashCheck, CrashCounter};
 use super::queues::{Position, Work};
 use super::step::{Handled, StepError};
 use super::timeout::{ENDS_WITHIN, run_within};
-use super::{ConsumerStore, Parts, Step, alias};
+use super::{ConsumerStore, Parts, Sink, alias};
 use crate::error::Result;
 use crate::inbox::{ConsumerName, QuarantineEntry};
 use crate::publisher::{PublishClass, PublishError};
@@ -31,8 +31,10 @@ pub(super) struct Ended {
 
 #[derive(Debug)]
 pub(super) enum End {
-    /// Committed.
-    Handled(Handled),
+    /// Committed, with this many of [`Work::others`].
+    Handled(Handled, usize),
+    /// The bulk step takes nothing for now.
+    Closed,
     /// The message was quarantined.
     Quarantined,
     /// The message will be retried.
@@ -50,10 +52,10 @@ pub(super) enum End {
 }
 
 impl End {
-    /// Why the message remains, if it does.
+    /// Why the call failed, if the message remains.
     pub(super) fn error(&self) -> Option<&str> {
         match self {
-            Self::Handled(_) | Self::Quarantined => None,
+            Self::Handled(..) | Self::Closed | Self::Quarantined => None,
             Self::Failed(error)
             | Self::StoreFailed(error)
             | Self::Unavailable(error)
@@ -76,7 +78,7 @@ impl End {
 /// The state shared by all handler tasks.
 pub(super) struct Executor {
     name: ConsumerName,
-    step: Arc<dyn Step>,
+    sink: Sink,
     store: Arc<dyn ConsumerStore>,
     timeout: Duration,
     attempts_max: Option<u32>,
@@ -87,7 +89,7 @@ impl Executor {
     pub(super) fn of(parts: &Parts) -> Self {
         Self {
             name: parts.name.clone(),
-            step: Arc::clone(&parts.step),
+            sink: parts.sink.clone(),
             store: Arc::clone(&parts.store),
             timeout: parts.settings.handler_timeout,
             attempts_max: parts.settings.attempts_max,
@@ -134,14 +136,20 @@ impl Executor {
             }
             Err(error) => return End::StoreFailed(error.to_string()),
         };
-        let (step, name) = (Arc::clone(&self.step), self.name.clone());
+
         let message = match work.position {
             Position::Quarantine(_) => alias::remove(&work.message),
             Position::Broker(_) => Arc::clone(&work.message),
         };
-        let handle = async move { step.handle(&name, &message).await };
+        let mut messages = vec![message];
+        messages.extend(work.others.iter().map(|(_, other)| Arc::clone(other)));
+
+        let sink = self.sink.clone();
+        let name = self.name.clone();
+        let handle = async move { sink.take(&name, &messages).await };
         let end = match run_within(self.timeout, ENDS_WITHIN, handle).await {
-            Ok(Ok(handled)) => End::Handled(handled),
+            Ok(Ok((_, 0))) => End::Closed,
+            Ok(Ok((handled, count))) => End::Handled(handled, count - 1),
             Ok(Err(StepError::Store(error))) => {
                 match tokio::time::timeout(PROBE_TIMEOUT, self.store.inbox_retention()).await {
                     Ok(Ok(_)) => End::Unavailable(error.to_string()),

@@ -17,8 +17,8 @@ use crate::inbox::ConsumerName;
 use crate::store::PauseScope;
 use crate::store::delivery::{
     BatchStore, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore,
-    Exchange, FanOut, Follower, Followers, HandlingStatus, Original, Queues, ScheduleStore,
-    Subscribers, Update, WorkerReport,
+    Exchange, FanOut, Follower, Followers, HandlingStatus, IntakeStore, Original, Queues,
+    ScheduleStore, Subscribers, Update, WorkerReport,
 };
 use crate::time::{Timestamp, between};
 
@@ -167,6 +167,10 @@ impl DeliveryStore for MemoryDeliveries {
     }
 
     fn batches(&self) -> Option<&dyn BatchStore> {
+        Some(self)
+    }
+
+    fn intake(&self) -> Option<&dyn IntakeStore> {
         Some(self)
     }
 

@@ -19,6 +19,7 @@ mod delivery;
 mod fetch;
 mod handling;
 mod inbox;
+mod intake;
 mod lease;
 mod lines;
 mod member;

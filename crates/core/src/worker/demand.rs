@@ -102,7 +102,8 @@ impl Demand {
             let (own, supply) = (&self.setup.subscribers[index], &mut self.supplies[index]);
             let mut registered =
                 polled.registry.topics.get(own.name.as_str()).into_iter().flatten();
-            let is_for_others = registered.any(|topic| !own.topics.contains(topic))
+            let is_for_others = registered
+                .any(|topic| !self.setup.registered_topics(own).contains(topic))
                 && head.queue.kind == QueueKind::for_versions_other_than(&own.topics);
             if is_for_others || head.queue.is_paused(&polled.queues.pauses) {
                 supply.due.remove(head.name);

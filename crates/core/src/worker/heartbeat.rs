@@ -79,6 +79,9 @@ impl Heartbeat {
         let mut running = BTreeMap::from_iter(
             (0..self.setup.subscribers.len()).map(|index| (name(index), Running::default())),
         );
+        for intake in &self.setup.intakes {
+            running.entry(intake.name().to_owned()).or_default().intake = Some(intake.status());
+        }
         for (index, at) in &self.refused_at {
             running.entry(name(*index)).or_default().is_stuck |= now < *at + STUCK_FOR;
         }

@@ -19,6 +19,7 @@ mod handler;
 mod heartbeat;
 mod idle;
 mod in_process;
+mod intake;
 mod members;
 mod message_status;
 mod poll;
@@ -60,6 +61,7 @@ pub use upgrade::{remove_subscriber, remove_subscriber_with, subscribers};
 pub use values::without_values;
 
 use self::handler::Around;
+use self::intake::Intake;
 use self::setup::Setup;
 use crate::backend::Store;
 use crate::consumer::Handling;
@@ -155,8 +157,10 @@ impl Worker {
         let (setup, stop) = (&self.0, stop.shared());
         let (to_engine, arrivals) = tokio::sync::mpsc::channel(16);
         let ticks = Box::pin(ticks::run(setup, to_engine.clone(), stop.clone()));
+        let intakes = Box::pin(intake::run(setup, to_engine.clone(), stop.clone()));
         let relay = Box::pin(relay::run(setup, to_engine, stop.clone()));
-        tokio::join!(ticks, relay, Box::pin(engine::run(setup, arrivals, stop)));
+        let engine = Box::pin(engine::run(setup, arrivals, stop));
+        futures_util::future::join(intakes, async { tokio::join!(ticks, relay, engine) }).await;
         setup.progress.tally()
     }
 }
@@ -191,6 +195,13 @@ impl WorkerBuilder {
         self
     }
 
+    /// Sets how many deliveries a subscriber may have before it stops reading from its
+    /// [broker](Subscriber::broker). Default 50,000. It also stops at 512 MiB.
+    pub fn intake_backlog_max(mut self, deliveries: u64) -> Self {
+        self.0.intake_backlog_max = deliveries;
+        self
+    }
+
     /// Publishes to targets too. See [`Routes::unless_subscribed`].
     pub fn routes(mut self, routes: Routes) -> Self {
         self.0.routes = Some(routes);
@@ -218,6 +229,7 @@ impl WorkerBuilder {
     }
 
     /// For tests: schedules get only the ticks of [`run_tick`], and [`Subscriber::wait`] is ignored.
+    /// A subscriber with a [broker](Subscriber::broker) takes the outbox's messages instead.
     pub fn without_timers(mut self) -> Self {
         self.0.has_timers = false;
         self.without_ticks()
@@ -252,10 +264,15 @@ impl WorkerBuilder {
                 && setup.subscribers.iter().any(|one| one.schedule.is_some())
             {
                 "this store does not support schedules"
+            } else if setup.intake_backlog_max == 0 {
+                "intake_backlog_max must be at least 1"
             } else if setup.settings.hold == Hold::All {
                 "subscribers keep order per key, so `hold` cannot be `all`"
             } else {
                 register::warn_of_mistakes(&setup);
+                if setup.has_timers {
+                    setup.intakes = Intake::all_of(&setup)?;
+                }
                 for one in setup.subscribers.clone() {
                     one.warn(setup.settings.policy(), setup.concurrency);
                     setup.subscribers.extend(one.for_give_ups().transpose()?);

@@ -9,9 +9,11 @@ use tokio::sync::{Mutex, Notify, Semaphore};
 
 use super::cancellations::Cancellations;
 use super::handler::Around;
+use super::intake::Intake;
 use super::subscriber::Subscriber;
 use crate::backend::Store;
 use crate::error::{Error, Result};
+use crate::message::TopicPattern;
 use crate::outbox::Wake;
 use crate::relay::{
     Policy, Progress, Readiness, RelaySettings, Report, ReportHook, Routes, Timings, emit,
@@ -25,6 +27,9 @@ pub(super) struct Setup {
     pub(super) store: Store,
     pub(super) deliveries: Arc<dyn DeliveryStore>,
     pub(super) subscribers: Vec<Subscriber>,
+    pub(super) intakes: Vec<Arc<Intake>>,
+    /// The number of a subscriber's deliveries at which its intake stops.
+    pub(super) intake_backlog_max: u64,
     /// How many handlers may hold a transaction at once.
     pub(super) concurrency: usize,
     /// Limits the transactions that complete calls, so that a burst leaves the application some connections.
@@ -35,7 +40,7 @@ pub(super) struct Setup {
     pub(super) routes: Option<Routes>,
     pub(super) settings: RelaySettings,
     pub(super) wake: Wake,
-    /// False in tests, which want no windows.
+    /// False in tests, which want no windows and no brokers.
     pub(super) has_timers: bool,
     /// False if schedules get only the ticks that someone asks for.
     pub(super) makes_ticks: bool,
@@ -61,6 +66,8 @@ impl Setup {
             store: store.clone(),
             deliveries: store.deliveries()?,
             subscribers: Vec::new(),
+            intakes: Vec::new(),
+            intake_backlog_max: 50_000,
             concurrency: 4,
             completions: Arc::new(Semaphore::new(0)),
             cancellations: Cancellations::default(),
@@ -86,8 +93,16 @@ impl Setup {
     /// This worker's subscribers.
     pub(super) fn own(&self) -> Subscribers {
         let own = self.subscribers.iter().filter(|one| !one.is_for_give_ups());
-        let topics = own.map(|one| (one.name.to_string(), one.topics.clone()));
+        let topics = own.map(|one| (one.name.to_string(), self.registered_topics(one).to_vec()));
         Subscribers { topics: topics.collect(), ..Subscribers::default() }
+    }
+
+    pub(super) fn registered_topics<'a>(
+        &'a self,
+        subscriber: &'a Subscriber,
+    ) -> &'a [TopicPattern] {
+        let intake = self.intakes.iter().find(|intake| intake.name() == subscriber.name.as_str());
+        intake.map_or(&subscriber.topics, |intake| &intake.patterns)
     }
 
     pub(super) fn index_of(&self, name: &str) -> Option<usize> {

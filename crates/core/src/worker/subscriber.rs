@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use super::handler::{Delivery, Handler};
 use super::in_process::{Completion, InProcess};
 use crate::backoff::Backoff;
-use crate::consumer::{HandlerError, Isolation, Step};
+use crate::consumer::{HandlerError, Isolation, Step, Subscription};
 use crate::error::{Error, Result};
 use crate::inbox::ConsumerName;
 use crate::message::TopicPattern;
@@ -39,6 +39,7 @@ pub struct Subscriber {
     pub(super) on_give_up: Option<Arc<dyn Handler>>,
     pub(super) isolation: Option<Isolation>,
     pub(super) schedule: Option<Schedule>,
+    pub(super) broker: Option<Arc<dyn Subscription>>,
     pub(super) period_max: Option<Duration>,
     pub(super) is_latest: bool,
     pub(super) wait: Duration,
@@ -162,6 +163,7 @@ impl Subscriber {
             on_give_up: None,
             isolation: None,
             schedule: None,
+            broker: None,
             period_max: None,
             is_latest: false,
             wait: Duration::ZERO,
@@ -172,6 +174,14 @@ impl Subscriber {
             backoff_first: None,
             backoff_max: None,
         })
+    }
+
+    /// Takes its messages from a broker, and none from the outbox. Give the subscription the subscriber's name.
+    ///
+    /// Each message is stored as a delivery before it is acknowledged, so all other options apply.
+    /// Messages with other topics are acknowledged and dropped.
+    pub fn broker(self, subscription: Arc<dyn Subscription>) -> Self {
+        Self { broker: Some(subscription), ..self }
     }
 
     /// Sets when a handler is cancelled and retried. Default a minute; at most 30 minutes, or a day without
@@ -331,6 +341,8 @@ impl Subscriber {
             "concurrency must be between 1 and 1,000"
         } else if self.policy(base).backoff.check().is_err() {
             "backoff_first must be at least 1 ms, and backoff_max between that and a day"
+        } else if self.broker.is_some() && self.schedule.is_some() {
+            "a schedule cannot have a broker"
         } else if self.is_latest && self.schedule.is_some() {
             "a schedule always runs its latest tick, so it cannot have the option latest"
         } else if self.wait > WAIT_MAX || (!self.is_latest && !self.wait.is_zero()) {

@@ -206,6 +206,8 @@ const OF_SUBSCRIBER: [OfSubscriber; 13] = [
         s.total.busy.as_secs_f64()
     }),
 ];
+const BROKER_LAG: Metric =
+    gauge("sendoff_subscriber_broker_lag_messages", "Messages that wait at its broker.");
 const SUBSCRIBER_STATE: Metric =
     gauge("sendoff_subscriber_state", "1 for its current state, else 0.");
 
@@ -391,6 +393,12 @@ pub(super) fn subscribers(page: &mut Page, all: &[SubscriberStatus]) {
         page.head(metric);
         for one in all {
             page.value(metric, &[("subscriber", &one.name)], of(one));
+        }
+    }
+    page.head(&BROKER_LAG);
+    for status in all {
+        if let Some(lag) = status.intake.as_ref().and_then(|intake| intake.lag) {
+            page.count(&BROKER_LAG, &[("subscriber", &status.name)], lag);
         }
     }
     for (metric, of) in &OF_SCHEDULE {

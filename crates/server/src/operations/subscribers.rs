@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sendoff_core::backend::Store;
 use sendoff_core::store::RelayId;
-use sendoff_core::store::delivery::{ScheduleStatus, SubscriberStatus, Subscribers};
+use sendoff_core::store::delivery::{IntakeStatus, ScheduleStatus, SubscriberStatus, Subscribers};
 use sendoff_core::time::Timestamp;
 use sendoff_core::{Error, ErrorKind as Kind, Result, worker};
 use serde::Serialize;
@@ -21,8 +21,10 @@ pub struct Subscriber {
     pub topics: Vec<String>,
     /// Null unless it runs on a schedule.
     pub schedule: Option<Schedule>,
-    /// `blocked`, `stuck`, `failing`, `no_worker`, `behind`, `removed`, `throttled`, `paused`,
-    /// `partly_paused` or `ok`.
+    /// Null unless a live worker reads its messages from a broker.
+    pub broker: Option<Broker>,
+    /// `blocked`, `stuck`, `failing`, `no_worker`, `not_reading`, `full`, `behind`, `removed`,
+    /// `throttled`, `paused`, `partly_paused` or `ok`.
     pub state: &'static str,
     /// The state in words, with the blocking session or the pause. Null if it is `ok`.
     pub detail: Option<String>,
@@ -53,6 +55,7 @@ impl From<&SubscriberStatus> for Subscriber {
             name: one.name.clone(),
             topics: one.topics.iter().map(ToString::to_string).collect(),
             schedule: one.schedule.as_ref().map(Schedule::from),
+            broker: one.intake.as_ref().map(Broker::from),
             state: one.state().as_str(),
             detail: one.detail(),
             throttled_until: one.throttled_until,
@@ -94,6 +97,33 @@ impl Subscriber {
                 .and_then(|ms| Duration::try_from_secs_f64(ms / 1e3).ok())
                 .map(duration_text),
         ]
+    }
+}
+
+/// Where a subscriber reads its messages.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Broker {
+    /// The URL, without credentials.
+    pub address: String,
+    /// The messages that wait at the broker. Null while that is unknown.
+    pub lag: Option<u64>,
+    /// The messages that were dropped for their topic, since the live workers started.
+    pub ignored: u64,
+    /// Why some or all messages do not arrive.
+    pub error: Option<String>,
+    /// Reading has stopped at the limit of the subscriber's backlog.
+    pub is_full: bool,
+}
+
+impl From<&IntakeStatus> for Broker {
+    fn from(intake: &IntakeStatus) -> Self {
+        Self {
+            address: intake.broker.clone(),
+            lag: intake.lag,
+            ignored: intake.ignored,
+            error: intake.error.clone(),
+            is_full: intake.is_full,
+        }
     }
 }
 

@@ -74,6 +74,7 @@ fn bind(param: &Param) -> &(dyn ToSql + Sync) {
         Param::Text(value) => value,
         Param::Integers(values) => values,
         Param::Texts(values) => values,
+        Param::Blobs(values) => values,
     }
 }
 

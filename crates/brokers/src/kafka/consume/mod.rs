@@ -105,6 +105,10 @@ impl Feed for KafkaFeed {
         position.is_assigned()
     }
 
+    fn can_hold(&self) -> bool {
+        true
+    }
+
     fn divides_keys(&self) -> bool {
         self.address.is_shared
     }

@@ -278,6 +278,10 @@ impl Subscription for SqsSubscription {
         Ok(Outstanding { messages, up_to: u64::MAX, more: false })
     }
 
+    fn is_ordered(&self) -> bool {
+        false
+    }
+
     async fn backlog(&self) -> Result<BrokerBacklog> {
         let visible = QueueAttributeName::ApproximateNumberOfMessages;
         let hidden = QueueAttributeName::ApproximateNumberOfMessagesNotVisible;

@@ -1,6 +1,7 @@
 //! `sendoff consume` between real brokers and an application that uses the inbox.
 
 mod app;
+mod worker;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -68,7 +69,7 @@ impl Fixture {
         self.start(&[&consume[..], &flags[..], more].concat())
     }
 
-    /// An outage, a retry, a lost response, a rejection and a requeue.
+    /// An outage, a retry, a lost response, a rejection and a requeue. A worker then takes over the name.
     fn applies_each_message_once_in_key_order(&self) {
         self.publish(&["a", "b", "c"], 4);
         let consumer = self.consume(&["--attempts-max", "5"]);
@@ -89,6 +90,8 @@ impl Fixture {
         let mut effects = app.effects();
         effects.sort_by_key(|body| body.chars().next());
         assert_eq!(effects.join(" "), "a0 a1 a2 a3 b0 b1 b2 b3 c0 c2 c3 c1");
+
+        self.a_worker_continues();
     }
 }
 

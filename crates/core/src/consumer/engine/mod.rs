@@ -17,7 +17,7 @@ use super::queues::{KeyQueues, Position};
 use super::responder::Responder;
 use super::retries::Retries;
 use super::work::{Ended, Executor};
-use super::{ConsumerCounters, KeyOrder, Parts, check_retention};
+use super::{ConsumerCounters, KeyOrder, Parts, Sink, check_retention};
 use crate::error::{Error, ErrorKind, Result};
 
 /// How often recovery checks whether all outstanding deliveries have arrived.
@@ -45,6 +45,7 @@ pub(super) fn run(
 async fn run_loop(parts: Parts, mut stop: BoxFuture<'_, ()>) -> Result<ConsumerCounters> {
     let mut engine = Engine::new(parts);
     let checked = tokio::select! {
+        biased;
         checked = engine.check() => checked,
         () = &mut stop => return Ok(engine.counters),
     };
@@ -54,13 +55,19 @@ async fn run_loop(parts: Parts, mut stop: BoxFuture<'_, ()>) -> Result<ConsumerC
     engine.parts.progress.ready.set(true);
     let mut background = Background::begin(&engine.parts);
     let divides_keys = engine.parts.subscription.divides_keys();
+    let mut is_open = engine.parts.sink.is_open();
     loop {
         engine.check_lease(&mut background).await;
         let pauses = [engine.begins_at, engine.retries.not_before];
         let (now, retry_times) = (Instant::now(), engine.retries.receiver.retry_times());
         let resumes_at = retry_times.chain(pauses).filter(|at| *at > now).min();
-        engine.begin_work();
-        engine.free_capacity().await;
+        if *is_open.borrow_and_update() {
+            engine.has_withdrawn = false;
+            engine.begin_work();
+            engine.free_capacity().await;
+        } else {
+            engine.withdraw().await;
+        }
         engine.report();
         let subscription = Arc::clone(&engine.parts.subscription);
         let (capacity, receives_at) = (engine.capacity(), engine.receives_at);
@@ -83,11 +90,12 @@ async fn run_loop(parts: Parts, mut stop: BoxFuture<'_, ()>) -> Result<ConsumerC
                 requeued.into_iter().for_each(|one| engine.queues.requeue(one, ordered));
             }
             _ = engine.keep.tick() => engine.responder.keep(engine.queues.receipts()).await,
-            _ = engine.recovery_timer.tick(), if engine.recovering && engine.is_active => engine.check_recovery().await,
+            _ = engine.recovery_timer.tick(), if engine.recovering && engine.is_reading() => engine.check_recovery().await,
             _ = engine.overdue_timer.tick() => engine.check_overdue().await,
             Ok(()) = background.lease_until.changed() => {}
+            Ok(()) = is_open.changed() => {}
             () = tokio::time::sleep_until(resumes_at.unwrap_or(receives_at)), if resumes_at.is_some() => {}
-            delivered = next, if engine.is_active && capacity > 0 => engine.on_deliveries(delivered).await,
+            delivered = next, if engine.is_reading() && capacity > 0 => engine.on_deliveries(delivered).await,
         }
     }
     engine.drain().await;
@@ -110,6 +118,8 @@ struct Engine {
     counters: ConsumerCounters,
     /// Whether this process holds the lease, or needs none.
     is_active: bool,
+    /// The sink is closed, and all messages have been returned to the broker.
+    has_withdrawn: bool,
     /// The lease's expiry when it was last checked.
     lease_until: Duration,
     /// Some outstanding deliveries may not have arrived, so no handler starts.
@@ -143,6 +153,7 @@ impl Engine {
             tasks: JoinSet::new(),
             counters: ConsumerCounters::default(),
             is_active: false,
+            has_withdrawn: false,
             lease_until: Duration::ZERO,
             recovering: true,
             begins_at: Instant::now(),
@@ -162,6 +173,23 @@ impl Engine {
         self.parts.settings.order == KeyOrder::Kept
     }
 
+    fn is_reading(&self) -> bool {
+        self.is_active && !self.has_withdrawn
+    }
+
+    /// Some brokers drop messages that stay unacknowledged while the sink is closed.
+    async fn withdraw(&mut self) {
+        if !self.is_reading() || self.parts.subscription.can_hold() {
+            return;
+        }
+
+        self.drain().await;
+        self.responder.release().await;
+        self.retries = Retries::new();
+        self.recovering = self.ordered();
+        self.has_withdrawn = true;
+    }
+
     fn report(&self) {
         self.parts.progress.update(|status| {
             status.is_active = self.is_active;
@@ -175,17 +203,14 @@ impl Engine {
     /// Checks the inbox retention, retrying until both the store and the broker respond.
     async fn check(&mut self) -> Result<()> {
         loop {
-            match check_retention(&self.parts).await {
-                Ok(()) => return Ok(()),
-                Err(error) if error.kind() == ErrorKind::Invalid => return Err(error),
-                Err(error) => {
-                    tracing::warn!(consumer = self.parts.name.as_str(), %error, "not ready yet");
-                    self.parts
-                        .progress
-                        .update(|status| status.broker_outage = Some(error.to_string()));
-                    tokio::time::sleep(self.broker_failed().min(OUTAGE_WAIT_MAX)).await;
-                }
+            let Err(error) = check_retention(&self.parts).await else { return Ok(()) };
+            self.parts.progress.update(|status| status.broker_outage = Some(error.to_string()));
+            if error.kind() == ErrorKind::Invalid {
+                return Err(error);
             }
+
+            tracing::warn!(consumer = self.parts.name.as_str(), %error, "not ready yet");
+            tokio::time::sleep(self.broker_failed().min(OUTAGE_WAIT_MAX)).await;
         }
     }
 
@@ -235,8 +260,12 @@ impl Engine {
             && !self.recovering
             && Instant::now() >= self.begins_at
             && self.queues.running() < max
-            && let Some(work) = self.retries.begin(&mut self.queues, max)
+            && let Some(mut work) = self.retries.begin(&mut self.queues, max)
         {
+            // The other half of the window fills during the call.
+            if matches!(self.parts.sink, Sink::Bulk(_)) {
+                work.others = self.queues.others(self.parts.settings.window / 2);
+            }
             self.tasks.spawn(Arc::clone(&self.executor).work(work));
         }
     }
@@ -281,10 +310,7 @@ impl Engine {
     }
 
     fn broker_responded(&mut self) {
-        if std::mem::take(&mut self.broker_failures_in_a_row) == 0 {
-            return;
-        }
-
+        self.broker_failures_in_a_row = 0;
         if self.parts.progress.update(|status| status.broker_outage.take()).is_some() {
             let consumer = self.parts.name.as_str();
             tracing::info!(event = "broker_up", consumer, "reading from the broker again");
@@ -399,6 +425,7 @@ impl Engine {
         let end = Instant::now() + self.parts.settings.cancel_after;
         loop {
             tokio::select! {
+                biased;
                 ended = self.tasks.join_next() => match ended {
                     Some(ended) => self.ended(ended.ok()).await,
                     None => break,

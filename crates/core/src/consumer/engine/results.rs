@@ -7,7 +7,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{Engine, OUTAGE_WAIT_MAX};
 use crate::backoff::Backoff;
-use crate::consumer::queues::Position;
+use crate::consumer::queues::{Position, Work};
 use crate::consumer::step::Handled;
 use crate::consumer::work::{End, Ended};
 use crate::relay::suspects::Verdict;
@@ -20,7 +20,7 @@ impl Engine {
     fn judge(&mut self, position: Position, started_at: Instant, end: &End) -> Option<Verdict> {
         let receiver = &mut self.retries.receiver;
         match end {
-            End::Handled(_) => receiver.accepted(position, started_at),
+            End::Handled(..) => receiver.accepted(position, started_at),
             End::Quarantined | End::Delayed(..) => receiver.settled(position),
             End::Unpublished(_, error) => {
                 let (alone, backoff) = (self.queues.running() == 1, self.parts.settings.backoff);
@@ -49,7 +49,7 @@ impl Engine {
             self.store_failures_in_a_row = 0;
         }
         let consumer = self.parts.name.as_str();
-        if matches!(end, End::Handled(_) | End::Failed(_) | End::Quarantined | End::Delayed(..))
+        if matches!(end, End::Handled(..) | End::Failed(_) | End::Quarantined | End::Delayed(..))
             && !self.retries.receiver.is_down()
         {
             self.outage.responded(consumer);
@@ -60,23 +60,19 @@ impl Engine {
         {
             end = End::StoreFailed(store_error);
         }
-        self.apply(position, end, verdict, was_retry).await;
+        self.apply(&work, end, verdict, was_retry).await;
 
         if self.queues.is_revoked(position) {
             self.queues.settle(position);
         }
     }
 
-    async fn apply(
-        &mut self,
-        position: Position,
-        end: End,
-        verdict: Option<Verdict>,
-        was_retry: bool,
-    ) {
+    async fn apply(&mut self, work: &Work, end: End, verdict: Option<Verdict>, was_retry: bool) {
         let consumer = self.parts.name.as_str();
+        let position = work.position;
         match end {
-            End::Handled(handled) => {
+            End::Closed => self.queues.put_back(position),
+            End::Handled(handled, others) => {
                 let outcome = match handled {
                     Handled::First => "handled",
                     Handled::Repeat => "repeat",
@@ -85,6 +81,9 @@ impl Engine {
                 self.counters.handled += u64::from(handled == Handled::First);
                 self.counters.repeats += u64::from(handled == Handled::Repeat);
                 self.acknowledge(position).await;
+                for (other, _) in work.others.iter().take(others) {
+                    self.acknowledge(*other).await;
+                }
             }
             End::Quarantined => self.terminate(position).await,
             // It was rescued.

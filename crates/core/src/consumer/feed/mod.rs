@@ -69,6 +69,11 @@ pub trait Feed: fmt::Debug + Send + Sync + 'static {
         false
     }
 
+    /// See [`Subscription::can_hold`](super::Subscription::can_hold).
+    fn can_hold(&self) -> bool {
+        false
+    }
+
     /// See [`Subscription::backlog`](super::Subscription::backlog).
     ///
     /// # Errors

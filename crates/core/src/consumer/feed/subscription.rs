@@ -163,6 +163,10 @@ impl<F: Feed> Subscription for FeedSubscription<F> {
         self.shared.held().is_last_chance(delivery.position)
     }
 
+    fn can_hold(&self) -> bool {
+        self.shared.feed.can_hold()
+    }
+
     fn divides_keys(&self) -> bool {
         self.shared.feed.divides_keys()
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::intake::IntakeStatus;
 use crate::time::Timestamp;
 
 /// A worker's report. Start from the default.
@@ -30,6 +31,9 @@ pub struct Running {
     /// the worker starts no more.
     #[serde(default)]
     pub is_stuck: bool,
+    /// Set if the subscriber reads from a broker.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub intake: Option<IntakeStatus>,
 }
 
 impl Running {

@@ -14,6 +14,7 @@ mod followers;
 mod give_up;
 mod handling;
 mod history;
+mod intake;
 mod lifecycle;
 mod line;
 mod listing;
@@ -27,6 +28,7 @@ mod schedule;
 mod send_order;
 mod stage;
 mod status;
+mod subscriber_state;
 mod subscribers;
 mod totals;
 mod wrapped;
@@ -50,6 +52,10 @@ pub use followers::{Follower, Followers};
 pub use give_up::GiveUp;
 pub use handling::{DeliveryStatus, HandlingState, HandlingStatus};
 pub use history::{EndedDelivery, HistoryOf};
+pub use intake::IntakeStatus;
+pub(crate) use intake::to_broker_pattern;
+#[doc(hidden)]
+pub use intake::{Incoming, IntakeStore};
 pub(crate) use lifecycle::{Failure, Order, Quarantine, Transition};
 pub(crate) use line::Line;
 pub(crate) use listing::{Listing, TargetsOf};
@@ -66,7 +72,8 @@ pub use schedule::{NewTick, ScheduleChange, ScheduleRow, ScheduleState, Schedule
 pub use schedule::{ScheduleResults, ScheduleStatus};
 pub(crate) use send_order::SendOrder;
 pub(crate) use stage::{Stage, Turn, Wait};
-pub use status::{SubscriberState, SubscriberStatus};
+pub use status::SubscriberStatus;
+pub use subscriber_state::SubscriberState;
 pub(crate) use subscribers::NO_SUBSCRIBER;
 pub use subscribers::{NewDelivery, Subscribers};
 pub(crate) use totals::Totals;
@@ -170,6 +177,12 @@ pub trait DeliveryStore: MemberStore + SubscriberAdmin + fmt::Debug + 'static {
     /// Database errors. The default implementation always fails.
     async fn message_status(&self, _source: &str, _id: &str) -> Result<HandlingStatus> {
         Err(Error::invalid("reading a message's status", "this store does not support that"))
+    }
+
+    /// `None` if its subscribers cannot read from a broker.
+    #[doc(hidden)]
+    fn intake(&self) -> Option<&dyn IntakeStore> {
+        None
     }
 
     /// Completes when a relay may have made deliveries that no worker has claimed. Without this, workers only poll.

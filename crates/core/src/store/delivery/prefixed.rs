@@ -10,7 +10,7 @@ use crate::message::{Headers, Limits, Message, SUBSCRIBER_PREFIX, StoredMessage}
 pub(crate) const SEQ_OFFSET: i64 = 1_000_000_000_000_000;
 
 /// A copy whose source, topic or key did not fit with the prefix has them in this header.
-const ORIGINAL: &str = "sendoff-original";
+pub(crate) const ORIGINAL: &str = "sendoff-original";
 
 pub(crate) fn hash(text: &str) -> i64 {
     Sha256::digest(text)[..8].iter().fold(0, |hash, byte| (hash << 8) | i64::from(*byte))

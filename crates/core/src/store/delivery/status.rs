@@ -1,16 +1,16 @@
 //! Decides how each subscriber is doing, for pages, metrics and stall checks alike.
 
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::activity::{Attempts, Period, Running};
 use super::admin::Snapshot;
 use super::exchange::Queues;
+use super::intake::{IntakeStatus, from_broker_pattern};
 use super::line::Line;
 use super::row::{DeliveryFilter, DeliveryRow};
 use super::schedule::{ScheduleRow, ScheduleState, ScheduleStatus};
-use super::{DeliveryState, DeliveryStore, GiveUp};
+use super::{DeliveryState, DeliveryStore, GiveUp, SubscriberState};
 use crate::error::{ErrorKind, Result};
 use crate::message::TopicPattern;
 use crate::store::OutboxStore;
@@ -23,79 +23,6 @@ const FAILURES_IN_A_ROW: u64 = 3;
 /// Longer than two heartbeats, so that other workers have reported their successes.
 const FAILING_AFTER: Duration = Duration::from_secs(5);
 const BEHIND_AFTER: Duration = Duration::from_secs(60);
-
-/// How a subscriber is doing. A worse state sorts before a better one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum SubscriberState {
-    /// Its latest attempts have all failed, and their deliveries remain. A schedule is also failing
-    /// from the quarantine of a tick until its next success.
-    Failing,
-    /// No live worker runs it.
-    NoWorker,
-    /// A delivery has waited a minute for its handler.
-    Behind,
-    /// It was removed, and has deliveries left.
-    Removed,
-    /// An operator has paused it.
-    Paused,
-    /// No other state applies.
-    Ok,
-    /// A database session keeps a lock that some or all of its deliveries need.
-    Blocked,
-    /// A worker starts no more of its handlers, because too many calls are past their timeout.
-    Stuck,
-    /// One of its handlers has paused it for a while.
-    Throttled,
-    /// The pause of a topic or key holds some of its deliveries.
-    PartlyPaused,
-}
-
-impl Ord for SubscriberState {
-    fn cmp(&self, other: &Self) -> Ordering {
-        let rank = |state| Self::ALL.iter().position(|one| one == state);
-        rank(self).cmp(&rank(other))
-    }
-}
-
-impl PartialOrd for SubscriberState {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl SubscriberState {
-    /// Every state, worst first.
-    pub const ALL: &[Self] = &[
-        Self::Blocked,
-        Self::Stuck,
-        Self::Failing,
-        Self::NoWorker,
-        Self::Behind,
-        Self::Removed,
-        Self::Throttled,
-        Self::Paused,
-        Self::PartlyPaused,
-        Self::Ok,
-    ];
-
-    /// The stable name used in metrics and JSON.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Failing => "failing",
-            Self::NoWorker => "no_worker",
-            Self::Behind => "behind",
-            Self::Removed => "removed",
-            Self::Paused => "paused",
-            Self::Ok => "ok",
-            Self::Blocked => "blocked",
-            Self::Stuck => "stuck",
-            Self::Throttled => "throttled",
-            Self::PartlyPaused => "partly_paused",
-        }
-    }
-}
 
 /// One subscriber, over all workers. Its counts include its give-up deliveries.
 #[derive(Debug, Clone, Default)]
@@ -134,6 +61,8 @@ pub struct SubscriberStatus {
     pub lock: Option<Stall>,
     /// Its schedule, if it has one.
     pub schedule: Option<ScheduleStatus>,
+    /// Its reading from a broker, if a live worker does that.
+    pub intake: Option<IntakeStatus>,
     /// An operator's pause that holds some of its deliveries.
     held_by: Option<PauseScope>,
     failures_in_a_row: u64,
@@ -160,7 +89,9 @@ impl SubscriberStatus {
     ) -> Result<Vec<Self>> {
         let mut all = BTreeMap::<_, Self>::new();
         for (name, topics) in snapshot.subscribers.iter() {
-            all.entry(name).or_default().topics = topics.to_vec();
+            let as_written =
+                |pattern| from_broker_pattern(pattern).unwrap_or_else(|| pattern.clone());
+            all.entry(name).or_default().topics = topics.iter().map(as_written).collect();
         }
         for ((name, state), count) in &snapshot.counts {
             let one = all.entry(GiveUp::owner(name)).or_default();
@@ -257,6 +188,9 @@ impl SubscriberStatus {
                 .filter_map(|(id, all)| Some((id.clone(), all.get(name)?.clone()))),
         );
 
+        let intakes = self.workers.values().filter_map(|worker| worker.intake.as_ref());
+        self.intake = IntakeStatus::of_all(&Vec::from_iter(intakes));
+
         let mut ready_for = Duration::ZERO;
         for head in queues.heads().filter(|head| head.queue.owner() == name) {
             if head.queue.is_paused(&queues.pauses) {
@@ -349,6 +283,10 @@ impl SubscriberStatus {
             SubscriberState::Stuck
         } else if self.keeps_failing() || self.has_failed_schedule() {
             SubscriberState::Failing
+        } else if self.intake.as_ref().is_some_and(|intake| intake.error.is_some()) {
+            SubscriberState::NotReading
+        } else if self.intake.as_ref().is_some_and(|intake| intake.is_full) {
+            SubscriberState::Full
         } else if self.throttled_until.is_some() {
             SubscriberState::Throttled
         } else if self.lag >= BEHIND_AFTER {
@@ -383,6 +321,12 @@ impl SubscriberStatus {
                 counted(self.workers.len() as u64, "worker"),
             ),
             SubscriberState::Failing => "keeps failing".to_owned(),
+            SubscriberState::NotReading => {
+                format!("cannot read from its broker: {}", self.intake.as_ref()?.error.as_ref()?)
+            }
+            SubscriberState::Full => {
+                "has a full backlog, so new messages wait at its broker".to_owned()
+            }
             SubscriberState::NoWorker => "has no worker".to_owned(),
             SubscriberState::Behind if self.schedule.is_some() => "has an overdue tick".to_owned(),
             SubscriberState::Behind => "is behind".to_owned(),
@@ -421,6 +365,8 @@ impl SubscriberStatus {
                 "start the application that runs it; if it is gone for good, run \
                  `sendoff subscribers remove {name}`"
             ),
+            SubscriberState::NotReading => "fix that cause before the broker deletes the waiting messages".to_owned(),
+            SubscriberState::Full => "retry or discard a message that blocks a busy key; otherwise raise its concurrency, or start more workers".to_owned(),
             SubscriberState::Behind => "look for handlers that hang; otherwise raise its concurrency, or start more workers".to_owned(),
             SubscriberState::Removed => format!("run `sendoff messages discard --subscriber {name}`"),
             SubscriberState::Throttled => format!(

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::give_up::GiveUp;
+use super::intake::from_broker_pattern;
 use super::line::Line;
 use super::prefixed;
 use super::row::MessageNames;
@@ -97,7 +98,14 @@ impl Subscribers {
 
     /// Whether some worker of this subscriber handles the topic, as a message or as a tick.
     pub(crate) fn handles(&self, name: &str, topic: &str) -> bool {
-        self.takes(name, topic) || (topic == Tick::TOPIC && self.is_scheduled(name))
+        self.takes(name, topic)
+            || self.takes_from_broker(name, topic)
+            || (topic == Tick::TOPIC && self.is_scheduled(name))
+    }
+
+    pub(crate) fn takes_from_broker(&self, name: &str, topic: &str) -> bool {
+        let registered = self.topics.get(name).into_iter().flatten();
+        registered.filter_map(from_broker_pattern).any(|pattern| matches(&[pattern], topic))
     }
 
     pub(crate) fn is_scheduled(&self, name: &str) -> bool {

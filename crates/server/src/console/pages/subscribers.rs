@@ -175,6 +175,7 @@ fn state(status: &SubscriberStatus) -> Markup {
         SubscriberState::Blocked
         | SubscriberState::Stuck
         | SubscriberState::Failing
+        | SubscriberState::NotReading
         | SubscriberState::NoWorker => badge("bad", &label),
         SubscriberState::Throttled => html! {
             (badge("warn", &label))
@@ -213,6 +214,7 @@ fn summary(context: &Context, one: &SubscriberStatus, details: &SubscriberDetail
     let mut hosts = details.hosts.clone();
     hosts.dedup();
     let schedule = details.subscriber.schedule.as_ref();
+    let broker = details.subscriber.broker.as_ref();
     let trigger = match schedule {
         Some(schedule) => schedule.definition.clone(),
         None => details.subscriber.topics.join(", "),
@@ -229,6 +231,8 @@ fn summary(context: &Context, one: &SubscriberStatus, details: &SubscriberDetail
         ("Retrying", Some(retrying)),
         ("Quarantined", Some(quarantined)),
         ("Oldest wait", Some(figure(wait))),
+        ("At the broker", broker.map(|broker| html! { (figure(broker.lag.map(grouped))) small.clamp { (broker.address) } })),
+        ("Other topics", broker.map(|broker| html! { (grouped(broker.ignored)) })),
         ("Last tick", schedule.map(|schedule| or_dash(schedule.last_at.map(time)))),
         ("Next tick", schedule.map(|schedule| time(schedule.next_at))),
         ("Overdue", schedule.map(|schedule| figure(schedule.overdue_text()))),

@@ -23,6 +23,8 @@ pub(crate) enum Param {
     /// Only PostgreSQL gets arrays.
     Integers(Vec<Option<i64>>),
     Texts(Vec<String>),
+    /// Read such a column of a [table](Sql::table) with [`Sql::blob`].
+    Blobs(Vec<Vec<u8>>),
 }
 
 impl Param {
@@ -40,6 +42,9 @@ impl Param {
             Self::Text(value) => vec![json!(value)],
             Self::Integers(values) => values.into_iter().map(Into::into).collect(),
             Self::Texts(values) => values.into_iter().map(Into::into).collect(),
+            Self::Blobs(values) => {
+                values.iter().map(|blob| json!({ "hex": hex::encode(blob) })).collect()
+            }
         }
     }
 }
@@ -75,6 +80,9 @@ pub(super) struct Sql {
 
 /// Hexadecimal needs no escaping in any mode or character set.
 fn literal(value: &serde_json::Value) -> String {
+    if let Some(blob) = value["hex"].as_str() {
+        return format!("x'{blob}'");
+    }
     value.as_str().map_or_else(|| value.to_string(), |text| format!("x'{}'", hex::encode(text)))
 }
 
@@ -88,6 +96,7 @@ impl Sql {
             Param::Text(_) => "text",
             Param::Integers(_) => "bigint[]",
             Param::Texts(_) => "text[]",
+            Param::Blobs(_) => "bytea[]",
         };
         self.params.borrow_mut().push(param);
         match (self.dialect, self.params.borrow().len()) {
@@ -146,6 +155,13 @@ impl Sql {
         }
         let rows = self.text(json!(Vec::from_iter(rows)).to_string().as_str());
         format!("({} FROM json_each({rows})) v", select(&|column| format!("value ->> {column}")))
+    }
+
+    pub(super) fn blob(&self, column: &str) -> String {
+        match self.dialect {
+            Dialect::Sqlite => format!("unhex({column} ->> 'hex')"),
+            Dialect::Postgres | Dialect::MySql => column.to_owned(),
+        }
     }
 
     /// The time at which the statement began.

@@ -12,6 +12,7 @@ mod fan_out_plan;
 mod floor;
 mod followers;
 mod history;
+mod intake;
 mod location;
 mod locked;
 mod member;
@@ -37,8 +38,8 @@ use async_trait::async_trait;
 use sendoff_core::barrier::members::{ClaimCheck, Lifetimes};
 use sendoff_core::store::delivery::{
     BatchStore, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore,
-    Exchange, Followers, HandlingStatus, LocationQuery, Original, Peers, Queues, ScheduleStore,
-    Subscribers, Update, WorkerReport,
+    Exchange, Followers, HandlingStatus, IntakeStore, LocationQuery, Original, Peers, Queues,
+    ScheduleStore, Subscribers, Update, WorkerReport,
 };
 use sendoff_core::{Error, ErrorKind, Result};
 
@@ -261,6 +262,10 @@ impl DeliveryStore for Deliveries {
     }
 
     fn batches(&self) -> Option<&dyn BatchStore> {
+        Some(self)
+    }
+
+    fn intake(&self) -> Option<&dyn IntakeStore> {
         Some(self)
     }
 

@@ -88,6 +88,11 @@ pub(super) fn of_copy(size: usize) -> usize {
     size.max(ROW)
 }
 
+/// The weight of a new delivery whose content is in the statement.
+pub(super) fn of_incoming(size: usize) -> usize {
+    (size * TEXT_BYTE).max(ROW)
+}
+
 /// The weight of a member's report. Members with different errors need a statement each.
 pub(super) fn of_report(member: &BatchMember, error: Option<&str>) -> usize {
     let names = member.batch.len() + member.source.len() + member.id.len();

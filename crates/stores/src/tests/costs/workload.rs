@@ -7,6 +7,7 @@ use sendoff_core::consumer::Step;
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::memory::{Act, MemoryPublisher, On};
 use sendoff_core::relay::RelaySettings;
+use sendoff_core::store::delivery::Incoming;
 use sendoff_core::worker::{Subscriber, message_status};
 use sendoff_core::{PublishError, Relay, Worker};
 use tokio::sync::{Barrier, Semaphore};
@@ -166,6 +167,18 @@ impl<'a> Workload<'a> {
             }
         }
         worker.stop().await;
+        self.take_in().await;
+    }
+
+    async fn take_in(&self) {
+        let deliveries = self.stores.whole.deliveries().unwrap();
+        let intake = deliveries.intake().unwrap();
+
+        for _ in 0..ROUNDS {
+            let incoming = Incoming::new("remote", Arc::new(message("remote", "ada")));
+            intake.take_in("remote", &[incoming]).await.unwrap();
+            intake.pending("remote", 1).await.unwrap();
+        }
     }
 
     /// The window is small, so that the small backlog fills it too.

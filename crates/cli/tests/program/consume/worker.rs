@@ -1,0 +1,102 @@
+//! A worker's subscriber that reads from a real broker, and moves between a worker and `sendoff consume`.
+
+use sendoff_conformance::servers::free_port;
+use serde_json::{Value, json};
+
+use super::app::App;
+use super::{Fixture, stop};
+use crate::program::folder::{Folder, until};
+use crate::program::http;
+use crate::program::monitoring::listening_port;
+use crate::program::worker::{Application, TOKEN, await_counts, configure, run, send, start};
+
+fn billing_of(folder: &Folder) -> Value {
+    run(folder, "subscribers")["subscribers"][0].take()
+}
+
+impl Fixture {
+    /// The backlog's limit makes the worker give messages back to the broker, and read them again.
+    pub(super) fn a_worker_continues(&self) {
+        let sender = Self { variables: self.variables.clone(), ..Self::new(self.broker.clone()) };
+        send(&sender.folder, "d1 d2 d3 d4");
+        sender.start(&["relay", "--once", "--to", &self.broker]).wait().ok();
+
+        let mut command = self.folder.command(&["worker"]);
+        command.envs(self.variables.clone()).env("SENDOFF_RELAY_INTAKE_BACKLOG_MAX", "2");
+        let options = json!({ "protocol": 4, "broker": self.broker });
+        let mut application = Application::spawn(command, &start(&options));
+        application.next("ready");
+        until("its backlog is full", || application.relay.err().contains("intake_full"));
+
+        let ids = ["applied", "failed", "applied", "applied", "applied"]
+            .map(|outcome| application.answer(outcome));
+        assert_eq!(ids, ["d1", "d2", "d2", "d3", "d4"]);
+        application.stop();
+    }
+}
+
+#[test]
+fn a_brokers_outage_shows_without_its_password_and_leaves_the_worker_ready() {
+    let folder = Folder::with_store();
+    let broker = format!("amqp://me:hush@127.0.0.1:{}", free_port().unwrap());
+    let application = Application::start_with(&folder, &json!({ "protocol": 4, "broker": broker }));
+    until("the outage is reported", || billing_of(&folder)["state"] == "not_reading");
+    assert_eq!(billing_of(&folder)["topics"], json!(["orders.>"]));
+
+    let port = listening_port(&application.relay);
+    until("it is ready", || http::request(port, "GET", "/health/ready", b"").0 == 200);
+
+    let page = http::text_with(port, "/console/subscribers", &http::log_in(port, TOKEN));
+    assert!(page.contains("Not reading"), "{page}");
+
+    let report = "SELECT running FROM sendoff_outbox_worker";
+    let stored: String = folder.database().query_row(report, [], |row| row.get(0)).unwrap();
+    for text in [stored, application.relay.err(), folder.run(&["subscribers"]).ok().out] {
+        assert!(text.contains("amqp://127.0.0.1") && !text.contains("hush"), "{text}");
+    }
+}
+
+#[test]
+fn an_invalid_broker_is_refused_by_name() {
+    let folder = Folder::with_store();
+    for broker in
+        ["kafka://me:hush@127.0.0.1:1", "http://me:hush@127.0.0.1:1", "kafak://me:hush@a", ""]
+    {
+        let options = json!({ "protocol": 4, "broker": broker });
+        let output = Application::spawn(folder.command(&["worker"]), &start(&options)).relay.wait();
+
+        let text = output.out + &output.err;
+        assert_eq!(output.code, 2, "{text}");
+        assert!(text.contains("broker of subscriber") && !text.contains("hush"), "{text}");
+    }
+}
+
+/// The steps of "Move a subscriber behind a broker" in `docs/explanation/production.md`.
+#[test]
+fn a_moved_subscriber_gets_no_superseded_update() {
+    let (_nats, fixture) = Fixture::on_nats();
+    let folder = &fixture.folder;
+    configure(folder, "");
+    send(folder, "a1 a2");
+
+    let options = json!({ "protocol": 3, "latest": true, "wait_ms": 1_000 });
+    let mut application = Application::start_with(folder, &options);
+    assert_eq!(application.answer("applied"), "a2");
+    await_counts(folder, &[("due", 0)]);
+
+    run(folder, "pause --topic orders.>");
+    send(folder, "a3");
+    await_counts(folder, &[("paused", 1)]);
+    assert_eq!(billing_of(folder)["waiting"], 0);
+    application.stop();
+    run(folder, "subscribers remove billing");
+
+    let app = App::start(folder, fixture.port, |_, _| (true, 204));
+    let _relay = fixture.start(&["relay", "--to", &fixture.broker]);
+    let consumer = fixture.consume(&[]);
+    run(folder, "resume --topic orders.>");
+
+    until("the new update arrives", || !app.effects().is_empty());
+    assert_eq!(stop(consumer)["handled"], 1);
+    assert_eq!(app.requests()[0].0["sendoff-id"], "a3");
+}

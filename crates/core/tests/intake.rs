@@ -1,0 +1,158 @@
+//! A subscriber that reads from a broker, in virtual time.
+#![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use sendoff_core::backend::Store;
+use sendoff_core::inbox::DeliveryQuery;
+use sendoff_core::memory::MemoryStore;
+use sendoff_core::schedule::Tick;
+use sendoff_core::store::PauseScope;
+use sendoff_core::store::delivery::{SubscriberState, SubscriberStatus};
+use sendoff_core::time::Clock;
+use sendoff_core::worker::{Subscriber, WorkerBuilder};
+use sendoff_core::{Message, Worker};
+use tokio::time::sleep;
+
+use crate::consumer::Broker;
+
+const A_WHILE: Duration = Duration::from_secs(20);
+
+struct Fixture {
+    store: Store,
+    clock: Clock,
+    broker: Arc<Broker>,
+    handled: Arc<Mutex<Vec<Message>>>,
+}
+
+fn message(topic: &str, id: usize) -> Message {
+    Message::builder("shop", topic).id(id.to_string()).key("ada").build().unwrap()
+}
+
+impl Fixture {
+    async fn new() -> Self {
+        let clock = Clock::tokio();
+        let memory = Arc::new(MemoryStore::with_clock(clock.clone()));
+        let store = Store::new(memory.clone()).with_deliveries(memory.deliveries());
+        let store = store.with_inbox(memory.clone()).with_pauses(memory);
+
+        store.admin().migrate().await.unwrap();
+        Self { store, clock, broker: Arc::default(), handled: Arc::default() }
+    }
+
+    fn worker(&self, topics: &[&str]) -> WorkerBuilder {
+        let handled = Arc::clone(&self.handled);
+        let billing = Subscriber::without_transaction("billing", topics, move |delivery, _| {
+            handled.lock().unwrap().push(Message::clone(&delivery.message));
+            async { Ok(()) }
+        });
+
+        let billing = billing.unwrap().broker(self.broker.clone());
+        Worker::builder(&self.store).unwrap().clock(self.clock.clone()).subscribe(billing)
+    }
+
+    fn ids(&self) -> Vec<usize> {
+        self.handled.lock().unwrap().iter().map(|message| message.id().parse().unwrap()).collect()
+    }
+
+    async fn status(&self) -> SubscriberStatus {
+        SubscriberStatus::read(&*self.store.deliveries().unwrap(), 1_000).await.unwrap().remove(0)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_test_gives_it_the_outboxs_messages() {
+    for (is_test, expected) in [(false, 1), (true, 2)] {
+        let fixture = Fixture::new().await;
+        fixture.broker.send(message("orders", 1));
+        fixture.store.admin().send_all(&[message("orders", 2)]).await.unwrap();
+
+        let builder = fixture.worker(&["orders"]);
+        let builder = if is_test { builder.without_timers() } else { builder };
+        builder.build().unwrap().run(sleep(A_WHILE)).await;
+        assert_eq!(fixture.ids(), [expected]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_is_no_command_tick_or_member() {
+    let fixture = Fixture::new().await;
+    let member =
+        Message::builder("shop", "orders").id("1").key("ada").header("Sendoff-Batch", "import");
+    fixture.broker.send(member.build().unwrap());
+    fixture.broker.send(message("_subscriber.email.orders", 2));
+
+    let now = fixture.clock.now();
+    fixture.broker.send(Tick::new(now, now).test_message("billing").unwrap());
+
+    fixture.worker(&[">"]).build().unwrap().run(sleep(A_WHILE)).await;
+    assert_eq!(fixture.ids(), [1, 2]);
+    assert_eq!(fixture.broker.counts(), (0, 0));
+    assert_eq!(
+        fixture.handled.lock().unwrap()[0].headers().to_json(),
+        r#"{"sendoff-sender-batch":"import"}"#
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bad_record_is_quarantined_alone() {
+    let fixture = Fixture::new().await;
+    for (id, topic) in ["orders", "orders", "undecodable:orders", "orders"].into_iter().enumerate()
+    {
+        fixture.broker.send(message(topic, id));
+    }
+
+    fixture.worker(&["orders"]).build().unwrap().run(sleep(A_WHILE)).await;
+    assert_eq!(fixture.ids(), [0, 1, 3]);
+
+    let query = DeliveryQuery { rows_max: 10, ..DeliveryQuery::default() };
+    let quarantined = fixture.store.inbox().unwrap().quarantined_deliveries(&query).await.unwrap();
+    assert_eq!(Vec::from_iter(quarantined.iter().map(|entry| entry.id.as_str())), ["2"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_reader_keeps_the_topic_that_a_deploy_adds() {
+    let fixture = Fixture::new().await;
+    let publish = async {
+        sleep(A_WHILE).await;
+        for (id, topic) in ["refunds", "unwanted", "orders"].into_iter().enumerate() {
+            fixture.broker.send(message(topic, id));
+        }
+
+        sleep(A_WHILE).await;
+        assert_eq!(fixture.status().await.intake.unwrap().ignored, 1);
+    };
+    let deploy = async {
+        sleep(A_WHILE).await;
+        fixture.worker(&["orders", "refunds"]).build().unwrap().run(publish).await;
+    };
+
+    fixture.worker(&["orders"]).build().unwrap().run(deploy).await;
+    assert_eq!(fixture.ids(), [0, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_or_paused_subscriber_holds_no_message_of_the_broker() {
+    for (scope, state, stored) in [
+        (PauseScope::Key("ada".into()), SubscriberState::Full, 20),
+        (PauseScope::Target("billing".into()), SubscriberState::Paused, 0),
+    ] {
+        let fixture = Fixture::new().await;
+        let pauses = fixture.store.pauses().unwrap();
+        pauses.pause(&scope, "").await.unwrap();
+        (0..50).for_each(|id| fixture.broker.send(message("orders", id)));
+
+        let steps = async {
+            sleep(A_WHILE).await;
+            assert_eq!(fixture.broker.counts(), (50 - stored, 0));
+            assert_eq!(fixture.status().await.state(), state);
+
+            pauses.resume(&scope).await.unwrap();
+            sleep(A_WHILE).await;
+            assert_eq!(fixture.status().await.state(), SubscriberState::Ok);
+        };
+        fixture.worker(&["orders"]).intake_backlog_max(20).build().unwrap().run(steps).await;
+        assert_eq!(fixture.ids(), Vec::from_iter(0..50));
+    }
+}

@@ -1,0 +1,104 @@
+//! The [`IntakeStore`] of all three databases. The writers' lock keeps two readers from storing one message.
+
+use async_trait::async_trait;
+use sendoff_core::store::delivery::{DeliveryState, Incoming, IntakeStore};
+use sendoff_core::{Message, Result};
+
+use super::dialect::{Dialect, Param, Sql};
+use super::read::number;
+use super::{Deliveries, Purpose, claim, write_limit};
+
+#[async_trait]
+impl IntakeStore for Deliveries {
+    async fn take_in(&self, subscriber: &str, messages: &[Incoming]) -> Result<()> {
+        let weigh = |incoming: &Incoming| write_limit::of_incoming(incoming.message.size_bytes());
+
+        for part in self.limit.split(messages, weigh) {
+            let mut statements = vec![
+                self.dialect.statement(|sql| append(sql, subscriber, part.items)),
+                self.dialect.statement(|sql| add_receipts(sql, subscriber, part.items)),
+            ];
+            let lines = part.items.iter().filter_map(|incoming| incoming.line);
+            statements.extend(claim::promote_lines(self.dialect, lines));
+
+            self.limit.adapt(part.weight, self.write(Purpose::Durable, statements).await)?;
+            self.database.wake_workers();
+        }
+        Ok(())
+    }
+
+    async fn pending(&self, subscriber: &str, rows_max: u64) -> Result<(u64, u64)> {
+        let states = [DeliveryState::Waiting, DeliveryState::Retrying, DeliveryState::Parked];
+        let queries = states
+            .map(|state| self.dialect.statement(|sql| measure(sql, subscriber, state, rows_max)));
+
+        let mut rows = 0;
+        let mut bytes = 0;
+        for mut totals in
+            self.database.read(Purpose::Work, queries.into()).await?.into_iter().flatten()
+        {
+            rows += number::<u64>(&mut totals);
+            bytes += number::<u64>(&mut totals);
+        }
+        Ok((rows, bytes))
+    }
+}
+
+fn texts(messages: &[Incoming], field: fn(&Message) -> &str) -> Param {
+    Param::texts(messages.iter().map(|incoming| field(&incoming.message)))
+}
+
+fn append(sql: &Sql, subscriber: &str, messages: &[Incoming]) -> String {
+    let headers = messages.iter().map(|incoming| incoming.message.headers().to_json());
+    let bodies = messages.iter().map(|incoming| incoming.message.body().to_vec());
+    let table = sql.table([
+        ("n", Param::integers((0..).take(messages.len()))),
+        ("line", Param::integers(messages.iter().map(|incoming| incoming.line))),
+        ("id", texts(messages, Message::id)),
+        ("source", texts(messages, Message::source)),
+        ("topic", texts(messages, Message::topic)),
+        ("key_text", texts(messages, |message| message.key().unwrap_or_default())),
+        ("headers", Param::Texts(headers.collect())),
+        ("body", Param::Blobs(bodies.collect())),
+    ]);
+
+    let name = sql.text(subscriber);
+    let receipts = sql.text(Incoming::receipts_of(subscriber).as_str());
+    let body = sql.blob("v.body");
+    let now = sql.now();
+    format!(
+        "INSERT INTO sendoff_outbox_delivery (subscriber, queue, line, run_at, ready_at, sent_at, message_seq, id, source, topic, `key`, size, headers, body)
+         SELECT {name}, {name}, v.line, {now}, CASE WHEN v.line IS NULL THEN {now} END, {now}, 0, v.id, v.source, v.topic,
+                CASE WHEN v.line IS NOT NULL THEN v.key_text END, octet_length(v.headers) + octet_length({body}), v.headers, {body}
+           FROM {table}
+          WHERE (SELECT 1 FROM sendoff_inbox i WHERE i.consumer = {receipts} AND i.source = v.source AND i.id = v.id) IS NULL
+          ORDER BY v.n"
+    )
+}
+
+fn add_receipts(sql: &Sql, subscriber: &str, messages: &[Incoming]) -> String {
+    let receipts = sql.text(Incoming::receipts_of(subscriber).as_str());
+    let table = sql.table([
+        ("source", texts(messages, Message::source)),
+        ("id", texts(messages, Message::id)),
+    ]);
+    let unless_present = match sql.dialect {
+        Dialect::MySql => "ON DUPLICATE KEY UPDATE consumer = consumer",
+        Dialect::Postgres | Dialect::Sqlite => "ON CONFLICT DO NOTHING",
+    };
+
+    format!(
+        "INSERT INTO sendoff_inbox (consumer, source, id) SELECT {receipts}, v.source, v.id FROM {table} WHERE true {unless_present}"
+    )
+}
+
+fn measure(sql: &Sql, subscriber: &str, state: DeliveryState, rows_max: u64) -> String {
+    let has_state = format!("AND f.state = {}", sql.text(state.as_str()));
+    let rows = sql.in_order("subscriber", &sql.text(subscriber), "0", &has_state);
+    let integer = if sql.dialect == Dialect::MySql { "SIGNED" } else { "bigint" };
+
+    format!(
+        "SELECT count(*), CAST(coalesce(sum(size), 0) AS {integer}) FROM (SELECT f.size FROM {rows} LIMIT {}) pending",
+        sql.count(rows_max)
+    )
+}
