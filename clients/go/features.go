@@ -14,6 +14,8 @@ const usualProtocol = 2
 // newestOption names the subscriber's option that needs the newest protocol, if it needs more than the usual one.
 func (r registration) newestOption() (name string, protocol int) {
 	switch {
+	case r.Broker != "":
+		return "Broker", 4
 	case r.PeriodMax != nil:
 		return "PeriodMax", 4
 	case r.Schedule != nil:

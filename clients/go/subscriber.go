@@ -38,6 +38,8 @@ type Subscriber struct {
 	ContinueAfterGiveUp bool
 	// PeriodMax is for schedules. After an outage, each tick covers at most this long, but at least one scheduled interval.
 	PeriodMax time.Duration
+	// Broker is the URL of a broker to receive from, instead of the outbox. Drain ignores it.
+	Broker string
 }
 
 // Subscription is a subscriber with its handlers.
@@ -112,6 +114,7 @@ type registration struct {
 	Wait                int64           `json:"wait_ms,omitempty"`
 	ContinueAfterGiveUp bool            `json:"continue_after_give_up,omitempty"`
 	PeriodMax           *int64          `json:"period_max_ms,omitempty"`
+	Broker              string          `json:"broker,omitempty"`
 }
 
 func (s *Subscription[Tx]) registration() registration {
@@ -126,7 +129,7 @@ func (s *Subscription[Tx]) registration() registration {
 
 	return registration{o.Name, append([]string{}, o.Topics...), s.inTransaction, s.giveUp != nil, s.timeout().Milliseconds(),
 		o.BackoffFirst.Milliseconds(), o.BackoffMax.Milliseconds(), o.AttemptsMax, o.Concurrency, o.BatchMax,
-		s.schedule, o.Latest, o.Wait.Milliseconds(), o.ContinueAfterGiveUp, periodMax}
+		s.schedule, o.Latest, o.Wait.Milliseconds(), o.ContinueAfterGiveUp, periodMax, o.Broker}
 }
 
 func (s *Subscription[Tx]) timeout() time.Duration { return cmp.Or(s.options.Timeout, defaultTimeout) }

@@ -142,6 +142,14 @@ func TestPeriodMaxIsRefusedByName(t *testing.T) {
 	}
 }
 
+func TestTheRelayGetsASubscribersBroker(t *testing.T) {
+	a := onPgx(t)
+	worker := a.worker(sendoff.WorkerConfig{})
+	billing := sendoff.Subscriber{Name: "billing", Topics: []string{"jobs"}, Broker: "stdout:"}
+	sendoff.SubscribeWithoutTx(worker, billing, func(context.Context, *sendoff.Delivery, string) error { return nil })
+	contains(t, worker.Start(a.ctx), "the broker of subscriber")
+}
+
 func TestAHungTickIsRolledBackAndHoldsOnlyItsSchedule(t *testing.T) {
 	onlyInFull(t)
 	on(t, mainDrivers, hangsInTick, hangsInTick)

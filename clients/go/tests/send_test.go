@@ -60,7 +60,7 @@ func cancels[Tx any](a *app[Tx]) {
 func TestAWebhookAppliesTheRelaysMessagesOnce(t *testing.T) { on(t, mainDrivers, webhook, webhook) }
 
 func webhook[Tx any](a *app[Tx]) {
-	hasFailed := false
+	failures := []error{errors.New("failure"), sendoff.RetryAfter(0)}
 	server := httptest.NewServer(a.client.Webhook("test", must(sendoff.NewVerifier(vectors.Secret)), func(_ context.Context, tx Tx, d *sendoff.Delivery) error {
 		var name string
 		if err := d.Decode(&name); err != nil && d.ID == "panics" {
@@ -69,8 +69,8 @@ func webhook[Tx any](a *app[Tx]) {
 			return err
 		}
 		err := a.write(tx, name)
-		if !hasFailed {
-			hasFailed, err = true, errors.New("failure")
+		if len(failures) > 0 {
+			err, failures = failures[0], failures[1:]
 		}
 		return err
 	}))
@@ -80,7 +80,7 @@ func webhook[Tx any](a *app[Tx]) {
 	a.do(func(tx Tx) error {
 		return errorOf(a.client.SendAll(a.ctx, tx, []sendoff.Message{{ID: "bad", Topic: "jobs", JSON: 1}, {ID: "panics", Topic: "jobs", JSON: 1}}))
 	})
-	relay := exec.Command(binary, "relay", "--store", a.url, "--to", server.URL, "--once", "--max-wait", "45s")
+	relay := exec.Command(binary, "relay", "--store", a.url, "--to", server.URL, "--once", "--max-wait", "45s", "--attempts-max", "2")
 	relay.Env = append(relay.Environ(), "SENDOFF_WEBHOOK_SECRETS="+vectors.Secret)
 	contains(a.T, relay.Run(), "exit status 3") // It has quarantined a message.
 	equal(a.T, a.effects(), []string{"é.1"})

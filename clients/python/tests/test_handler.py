@@ -6,6 +6,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from datetime import timedelta
 
 import drivers
 import pytest
@@ -259,3 +260,15 @@ if drivers.FULL:
         sendoff.testing.reset(store.connection)
         assert drivers.wait(deliver_twice(delivery("t"))) == [204, 204]
         assert [message.topic for message in sendoff.testing.sent(store.connection)] == ["invoices.made"]
+
+
+@pytest.mark.parametrize("driver", [drivers.Django("django", "sqlite")], ids=["django"])
+@pytest.mark.parametrize(("pause", "status"), [(False, 425), (True, 429)])
+def test_retry_after_is_passed_on(connection, pause, status):
+    @sendoff.django.handler("billing", using=connection.alias)
+    def view(*_):
+        raise sendoff.RetryAfter(timedelta(seconds=1.5), pause=pause)
+
+    headers, body = delivery("t", json=1)
+    response = view(RequestFactory().post("/", body, "text/plain", headers=headers))
+    assert (response.status_code, response["Retry-After"]) == (status, "2")

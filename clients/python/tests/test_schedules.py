@@ -176,6 +176,15 @@ def test_period_max_needs_a_newer_binary_than_a_schedule(worker, tmp_path):
         worker.start()
 
 
+@on_sqlite
+def test_the_relay_gets_a_subscribers_broker(worker):
+    worker.subscribe("billing", "orders", lambda *_: None, broker="stdout:")
+    assert worker._program().protocol == 4
+
+    with pytest.raises(sendoff.SendoffError, match="the broker of subscriber"):
+        worker.start()
+
+
 @on_each_kind
 def test_period_max_works_off_an_outage_in_steps(shop):
     periods = []

@@ -4,7 +4,7 @@ import { applyOnce, checkWork, poolDriver, type Work } from "./apply.js";
 import { tolerating } from "./barrier/late.js";
 import type { Connection, SyncConnection, TransactionOf } from "./connection.js";
 import type { Delivery } from "./delivery.js";
-import { InvalidDelivery, Reject } from "./errors.js";
+import { InvalidDelivery, Reject, RetryAfter } from "./errors.js";
 import { type Answer, fetchHandler, type FetchHandler, nodeHandler, type NodeHandler, type Receive } from "./http.js";
 import { sweep } from "./inbox.js";
 import { print } from "./log.js";
@@ -30,7 +30,8 @@ export interface Handler extends Receive {
  * Returns a receiver that verifies a request, begins a transaction, admits the message, calls `work` and commits.
  *
  * The status is 204 for an applied or duplicate message, 401 for a bad signature, 400 for a request that is not a
- * delivery, and 422 if `work` throws `Reject`. Any other error rolls back and is rethrown, so the sender retries.
+ * delivery, and 422 if `work` throws `Reject`. `RetryAfter` gives 425, which delays only the key, or 429 with `pause`.
+ * Any other error rolls back and is rethrown, so the sender retries.
  * A commit in `work` takes effect only with the handler's own.
  */
 export function handler<D extends Connection>(
@@ -58,6 +59,7 @@ export function handler<D extends Connection>(
     } catch (error) {
       const verdict = verdictOf(error);
       if (verdict instanceof Reject) return { status: 422, reason: verdict.message };
+      if (verdict instanceof RetryAfter) return { status: verdict.pause ? 429 : 425, retryAfterMs: verdict.delayMs };
       throw error;
     }
     // No relay may be running on this database.

@@ -7,25 +7,34 @@ import { settings } from "./settings.js";
 import type { RequestHeaders } from "./webhook.js";
 
 export type Receive = (headers: RequestHeaders, body: Uint8Array | string) => Promise<number>;
-export type Answer = (...request: Parameters<Receive>) => Promise<{ status: number; reason?: string }>;
+export type Answer = (...request: Parameters<Receive>) => Promise<Reply>;
 export type FetchHandler = (request: Request) => Promise<Response>;
 export type NodeHandler = (request: IncomingMessage, response: ServerResponse, next?: (error: unknown) => void) => void;
 
-const TEXT = { "content-type": "text/plain; charset=utf-8" };
+interface Reply {
+  status: number;
+  reason?: string;
+  retryAfterMs?: number;
+}
+
+function headersOf({ reason, retryAfterMs }: Reply): Record<string, string> {
+  if (retryAfterMs !== undefined) return { "retry-after": String(Math.ceil(retryAfterMs / 1000)) };
+  return reason ? { "content-type": "text/plain; charset=utf-8" } : {};
+}
 
 export function fetchHandler(answer: Answer): FetchHandler {
   return async (request) => {
     const body = await readBody(request.body ?? []);
-    const { status, reason } = body ? await answer(request.headers, body) : { status: 413 };
-    return new Response(reason, { status, headers: reason ? TEXT : {} });
+    const reply: Reply = body ? await answer(request.headers, body) : { status: 413 };
+    return new Response(reply.reason, { status: reply.status, headers: headersOf(reply) });
   };
 }
 
 export function nodeHandler(answer: Answer): NodeHandler {
   async function respond(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const body = await rawBody(request);
-    const { status, reason } = body ? await answer(request.headers, body) : { status: 413 };
-    response.writeHead(status, reason ? TEXT : {}).end(reason);
+    const reply: Reply = body ? await answer(request.headers, body) : { status: 413 };
+    response.writeHead(reply.status, headersOf(reply)).end(reply.reason);
   }
 
   return (request, response, next) => {

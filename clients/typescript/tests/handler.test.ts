@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import Sqlite from "better-sqlite3";
-import { configure, type Delivery, type Handler, handler, migrate, Reject, send } from "sendoff";
+import { configure, type Delivery, type Handler, handler, migrate, Reject, RetryAfter, send } from "sendoff";
 import { delivery, sent } from "sendoff/testing";
 import { cli, isFull, newSecret, scratch, serve, sqlitePath } from "./support.ts";
 
@@ -74,6 +74,18 @@ const servers: Record<string, (t: TestContext, hook: Handler) => Promise<(init: 
 };
 
 for (const [name, start] of Object.entries(servers)) {
+  test(`${name} passes on RetryAfter`, async (t) => {
+    const { hook } = recorder((message) => {
+      throw new RetryAfter(1500, { pause: message.topic === "all" });
+    });
+    const request = await start(t, hook);
+
+    for (const [topic, status] of Object.entries({ key: 425, all: 429 })) {
+      const response = await request(post(delivery({ topic, json: 1 })));
+      assert.deepEqual([response.status, response.headers.get("retry-after")], [status, "2"]);
+    }
+  });
+
   test(`${name} answers with the status that the relay expects`, async (t) => {
     const { hook, applied } = recorder((message) => message.json());
     const request = await start(t, hook);

@@ -130,6 +130,10 @@ describe("with a relay", { concurrency: 3 }, () => {
     writeFileSync(binary, "#!/bin/sh\necho sendoff 0.1.5\n");
     const capped = worker({ binary }).schedule("plain", WEEKDAYS, ignore).schedule("s", WEEKDAYS, ignore, { periodMaxMs: 1000 });
     await assert.rejects(capped.start(), /subscriber "s" uses periodMaxMs, which needs sendoff 0.1.6 or later/);
+
+    const remote = { broker: "stdout:" };
+    await assert.rejects(worker({ binary }).subscribe("s", "t", ignore, remote).start(), /uses broker, which needs sendoff 0.1.6/);
+    await assert.rejects(worker().subscribe("s", "t", ignore, remote).start(), /the broker of subscriber/);
   });
 });
 

@@ -1,6 +1,7 @@
 """A worker with the subscribers that its arguments name.
 
 `report` is a schedule, and `audit` accepts everything. The others obey each body until `fixed` exists.
+`remote` reads from the URL in the file `broker`.
 """
 
 import sqlite3
@@ -48,7 +49,9 @@ if __name__ == "__main__":
             worker.schedule(name, report, every=timedelta(days=1), transaction=False)
             continue
         handler = obey if name != "audit" else lambda _pool, _message: None
+        broker = Path("broker").read_text() if name == "remote" else None
+        hour = timedelta(hours=1)
         worker.subscribe(
-            name, "orders", handler, transaction=False, concurrency=int(concurrency), timeout=timedelta(hours=1)
+            name, "orders", handler, transaction=False, concurrency=int(concurrency), timeout=hour, broker=broker
         )
     worker.run()

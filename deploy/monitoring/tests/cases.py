@@ -458,3 +458,30 @@ def wrong_prefix(outbox: Outbox) -> Steps:
     yield
     assert "matches none of the stream's subjects" in outbox.log()
     stop(consumer)
+
+
+# Subscribers with a broker.
+
+
+@fires("SubscriberIsNotReading:remote")
+def subscriber_without_broker(outbox: Outbox) -> Steps:
+    port = free_port()
+    (outbox.folder / "broker").write_text(f"redis://127.0.0.1:{port}?stream=orders")
+    outbox.worker("remote")
+    yield
+    assert "cannot read from its broker" in outbox.sendoff("subscribers")
+    start_redis(outbox, port)
+
+
+@fires("SubscriberIsFull:remote")
+def full_subscriber(outbox: Outbox) -> Steps:
+    start_redis(outbox, port := free_port())
+    (outbox.folder / "broker").write_text(f"redis://127.0.0.1:{port}?stream=orders")
+    with (outbox.folder / "sendoff.toml").open("a") as settings:
+        settings.write("relay.intake_backlog_max = 1\n")
+
+    outbox.worker("remote")
+    for body in ["long", "fine"]:
+        run("redis-cli", "-p", str(port), "XADD", "orders", "*", "body", body)
+    yield
+    outbox.fix_handler()

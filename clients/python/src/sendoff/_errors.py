@@ -59,7 +59,7 @@ def undecodable(reason: str) -> Reject:
 
 
 class RetryAfter(SendoffError):
-    """Raise this in a worker's handler to be called again later, at most in a day, without using an attempt.
+    """Raise this in a handler to be called again later, at most in a day, without using an attempt.
 
     With `pause`, no worker starts another of the subscriber's messages meanwhile.
     """

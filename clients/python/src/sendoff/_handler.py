@@ -1,22 +1,34 @@
 """Wraps a function so that it applies each webhook delivery once."""
 
 import inspect
+import math
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, nullcontext
 from typing import Any
 
 from ._calls import Apply, AsyncApply
 from ._drivers import Database, database, run
-from ._errors import InvalidDelivery, InvalidInput, Reject, verdict
+from ._errors import InvalidDelivery, InvalidInput, Reject, RetryAfter, verdict
 from ._inbox import is_sweep_due, sweep
 from ._log import log
 from ._once import Attempt, Consumer, Enter, entering, entering_async
 from ._webhook import RequestHeaders, Secrets, parse_secrets, verify
 
-Handler = Callable[[RequestHeaders, bytes], int]
-AsyncHandler = Callable[[RequestHeaders, bytes], Coroutine[Any, Any, int]]
+
+class Status(int):
+    """An HTTP status, with the headers to send beside it."""
+
+    retry_after_seconds: int | None = None
+
+    @property
+    def headers(self) -> dict[str, str]:
+        return {} if self.retry_after_seconds is None else {"Retry-After": str(self.retry_after_seconds)}
+
+
+Handler = Callable[[RequestHeaders, bytes], Status]
+AsyncHandler = Callable[[RequestHeaders, bytes], Coroutine[Any, Any, Status]]
 # The status, and the reason for a 422.
-Response = tuple[int, str]
+Response = tuple[Status, str]
 # Begins the transactions on other databases, which must commit before the inbox does.
 BeginOthers = Callable[[], AbstractContextManager[object]]
 
@@ -25,8 +37,8 @@ def handler(consumer: str, connect: Callable[[], Any], *, secrets: Secrets | Non
     """Turns `apply(connection, message)` into a function from a request's headers and raw body to an HTTP status.
 
     For each delivery it runs `with connect() as connection`, admits the message, calls `apply` unless the message is a
-    duplicate, and commits. An exception rolls back. `Reject` then gives 422, and any other propagates. A commit in `apply`
-    only sets a savepoint.
+    duplicate, and commits. An exception rolls back. `Reject` then gives 422, `RetryAfter` 425 or 429, and any other
+    propagates. A commit in `apply` only sets a savepoint.
     """
 
     def wrap(apply: Apply) -> Handler:
@@ -44,7 +56,7 @@ def async_handler(
     def wrap(apply: AsyncApply) -> AsyncHandler:
         respond = _wrap(Consumer(consumer, apply), entering_async(connect), secrets)
 
-        async def handle(headers: RequestHeaders, body: bytes) -> int:
+        async def handle(headers: RequestHeaders, body: bytes) -> Status:
             return (await respond(headers, body))[0]
 
         return handle
@@ -73,20 +85,29 @@ def _wrap(
             message = verify(headers, body, secrets=secrets)
         except InvalidDelivery as error:
             log.warning("consumer %s refused a request: %s", name, error)
-            return 401 if error.code == "signature" else 400, ""
+            return Status(401 if error.code == "signature" else 400), ""
         attempt = _Request(others)
         try:
             await consumer.apply_once(enter, [message], attempt)
         except Exception as error:
+            if isinstance(later := verdict(error), RetryAfter):
+                return _postponed(later), ""
             if not isinstance(reject := verdict(error), Reject):
                 raise
             log.warning("consumer %s rejected message %r from %r: %s", name, message.id, message.source, reject)
-            return 422, str(reject)
+            return Status(422), str(reject)
         if attempt.is_sweep_due:
             await _sweep(enter)
-        return 204, ""
+        return Status(204), ""
 
     return respond
+
+
+def _postponed(later: RetryAfter) -> Status:
+    """The relay delays only this message's key at a 425, and every message at a 429."""
+    status = Status(429 if later.pause else 425)
+    status.retry_after_seconds = math.ceil(later.delay.total_seconds())
+    return status
 
 
 class _Request(Attempt):

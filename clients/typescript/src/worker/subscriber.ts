@@ -10,6 +10,8 @@ import type { Around, AroundTransaction, AttemptContext, GiveUpContext } from ".
 import { onTicks, type Tick } from "./schedule.js";
 
 export interface SubscribeOptions<Tx = unknown, M = Delivery> {
+  /** The URL of a broker to receive from, instead of the outbox. A test's `drain` ignores it. */
+  broker?: string | undefined;
   /** Quarantine a message after this many failures. Default: retry without limit. */
   attemptsMax?: number | undefined;
   /** The wait after the first failure, which then doubles. Default: the relay's setting, or 5 s without a transaction. */
@@ -61,6 +63,7 @@ const TIMEOUT_MS = 60_000;
 const DAY_MS = 86_400_000;
 /** The binary checks their values. */
 const PROTOCOL_3_OPTIONS = ["latest", "waitMs", "continueAfterGiveUp"] as const;
+const PROTOCOL_4_OPTIONS = ["periodMaxMs", "broker"] as const;
 
 export function subscriber(driver: Driver, given: Omit<Subscriber, "isolation" | "transaction" | "timeoutMs">): Subscriber {
   const { name, topics, schedule, work, options } = given;
@@ -86,7 +89,7 @@ export function subscriber(driver: Driver, given: Omit<Subscriber, "isolation" |
 
 function checkSubscribeOptions(options: Options): void {
   const limits = { attemptsMax: 2 ** 31 - 1, timeoutMs: DAY_MS, batchMax: 100, concurrency: 1000, backoffFirstMs: DAY_MS, backoffMaxMs: DAY_MS };
-  checkOptions("the subscriber's options", options, [...Object.keys(limits), "transaction", "isolation", "onGiveUp", "periodMaxMs", ...PROTOCOL_3_OPTIONS]);
+  checkOptions("the subscriber's options", options, [...Object.keys(limits), "transaction", "isolation", "onGiveUp", ...PROTOCOL_3_OPTIONS, ...PROTOCOL_4_OPTIONS]);
   const { transaction = true, batchMax = 1, backoffFirstMs = 1, backoffMaxMs = DAY_MS, isolation, onGiveUp } = options;
   if (typeof transaction !== "boolean") throw invalid("transaction must be true or false");
   if (transaction) limits.timeoutMs = TRANSACTION_MS_MAX;
@@ -119,6 +122,7 @@ export function registration({ name, topics, schedule, transaction, timeoutMs, o
     wait_ms: options.waitMs,
     continue_after_give_up: options.continueAfterGiveUp || undefined,
     period_max_ms: options.periodMaxMs,
+    broker: options.broker,
   };
 }
 
@@ -132,8 +136,10 @@ interface Feature {
 
 /** Finds the option that needs the newest binary. */
 export function newestFeature(subscribers: Subscriber[]): Feature | undefined {
-  const capped = subscribers.find(({ options }) => options.periodMaxMs !== undefined);
-  if (capped) return { subscriber: capped.name, option: "periodMaxMs", protocol: 4, version: "0.1.6" };
+  for (const { name, options } of subscribers) {
+    const option = PROTOCOL_4_OPTIONS.find((key) => options[key] !== undefined);
+    if (option) return { subscriber: name, option, protocol: 4, version: "0.1.6" };
+  }
 
   for (const { name, schedule, options } of subscribers) {
     const option = schedule ? "schedule" : PROTOCOL_3_OPTIONS.find((key) => (options[key] ?? false) !== false);

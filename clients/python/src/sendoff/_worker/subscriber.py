@@ -20,7 +20,7 @@ TRANSACTION_MAX = timedelta(minutes=30)
 _DAY = timedelta(days=1)
 _MILLISECOND = timedelta(milliseconds=1)
 # The protocol that added each field.
-_PROTOCOLS = {"schedule": 3, "latest": 3, "wait_ms": 3, "continue_after_give_up": 3, "period_max_ms": 4}
+_PROTOCOLS = {"schedule": 3, "latest": 3, "wait_ms": 3, "continue_after_give_up": 3, "period_max_ms": 4, "broker": 4}
 
 
 class Options(TypedDict, total=False):
@@ -36,6 +36,7 @@ class Options(TypedDict, total=False):
     continue_after_give_up: bool
     latest: bool
     wait: timedelta | None
+    broker: str | None
 
 
 class ScheduleOptions(Options, total=False):
@@ -117,6 +118,7 @@ def _newer_fields(options: Options, schedule: Timing | None) -> dict[str, object
     period_max = options.get("period_max")
     fields = {
         "schedule": schedule,
+        "broker": options.get("broker"),
         "latest": options.get("latest"),
         "wait_ms": None if wait is None else _values.duration("wait", wait) // _MILLISECOND,
         "continue_after_give_up": options.get("continue_after_give_up"),

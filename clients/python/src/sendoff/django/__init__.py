@@ -43,7 +43,8 @@ def handler(consumer: str, *, using: str = DEFAULT_DB_ALIAS, secrets: Secrets | 
                 return HttpResponse(status=413)
             with locale_restored():
                 status, reason = respond(request.headers, body)
-            return HttpResponse(reason.encode(errors="replace"), "text/plain; charset=utf-8", status)
+            content = reason.encode(errors="replace")
+            return HttpResponse(content, "text/plain; charset=utf-8", status, headers=status.headers)
 
         # The signature authenticates the request.
         vars(view).update(csrf_exempt=True, login_required=False)

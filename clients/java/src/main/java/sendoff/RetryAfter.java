@@ -2,7 +2,7 @@ package sendoff;
 
 import java.time.Duration;
 
-/** Throw this in a worker's handler to be called again later, at most in a day, without using an attempt. */
+/** Throw this in a handler to be called again later, at most in a day, without using an attempt. */
 public final class RetryAfter extends RuntimeException {
     private static final long serialVersionUID = 1;
     final long delayMs;

@@ -92,6 +92,11 @@ public final class Subscriber {
         return set("continue_after_give_up", true);
     }
 
+    /** Receives from the broker with this URL, instead of the outbox. A test's drain ignores it. */
+    public Subscriber broker(String url) {
+        return set("broker", url);
+    }
+
     /** For a schedule. After an outage, each tick covers at most this long, but at least one scheduled interval. */
     public Subscriber periodMax(Duration value) {
         return set("period_max_ms", value.toMillis());

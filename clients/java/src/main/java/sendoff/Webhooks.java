@@ -28,8 +28,13 @@ public final class Webhooks {
     private static final int TOLERANCE_SECONDS = 300;
     private final List<SecretKeySpec> keys;
 
-    /** Send the reason as the body, which the relay stores. It is null unless the handler rejected the message. */
-    public record Response(int status, String reason) {}
+    /** Send the reason as the body, which the relay stores. It is a rejection's text, a {@link RetryAfter}'s seconds, or null. */
+    public record Response(int status, String reason) {
+        /** The headers to send. */
+        public Map<String, String> headers() {
+            return (status == 425 || status == 429) && reason != null ? Map.of("Retry-After", reason) : Map.of();
+        }
+    }
 
     /** Takes the relay's secrets, separated by commas or whitespace. */
     public Webhooks(String secrets) {
@@ -37,7 +42,7 @@ public final class Webhooks {
         Check.that(!keys.isEmpty() && keys.size() <= 8, "there must be 1 to 8 webhook secrets");
     }
 
-    /** Passes a verified request to the handler. An exception other than a rejection is logged, and gives status 500. */
+    /** Passes a verified request to the handler. An exception other than a rejection or a RetryAfter is logged, and gives status 500. */
     public Response respond(Map<String, List<String>> headers, InputStream body, Sendoff.Handler<?> handler) {
         try {
             return deliver(headers, body, handler);
@@ -48,7 +53,7 @@ public final class Webhooks {
         }
     }
 
-    /** Like {@link #respond}, but returns only the status. Exceptions other than a rejection propagate. */
+    /** Like {@link #respond}, but returns only the status. Exceptions other than a rejection or a RetryAfter propagate. */
     public <E extends Exception> int receive(Map<String, List<String>> headers, InputStream body, Sendoff.Handler<E> handler)
             throws E, IOException {
         return deliver(headers, body, handler).status();
@@ -69,6 +74,7 @@ public final class Webhooks {
             return new Response(204, null);
         } catch (Exception error) {
             Throwable reason = Failure.unwrap(error);
+            if (reason instanceof RetryAfter later) return postpone(later);
             if (!SendoffException.isRejection(reason)) throw error;
             return refuse(422, message, reason);
         }
@@ -96,6 +102,12 @@ public final class Webhooks {
         // Only webhook-id is signed. Without this check, a replay could get past the inbox under another id.
         if (!id.equals(webhookId(message))) throw new SendoffException("corrupt", "webhook-id does not match the source and id");
         return message;
+    }
+
+    /** The relay delays only this message's key at a 425, and every message at a 429. */
+    private static Response postpone(RetryAfter later) {
+        long seconds = (long) Math.ceil(later.delayMs / 1000.0);
+        return new Response(later.isPause ? 429 : 425, Long.toString(seconds));
     }
 
     private static Response refuse(int status, Object what, Throwable error) {

@@ -233,6 +233,18 @@ abstract class ScheduleSuite extends Fixture {
     }
 
     @Test
+    void theRelayGetsAListenersBroker() {
+        class Remote {
+            @SendoffListener(name = "remote", topics = "orders", broker = "${orders.broker:stdout:}")
+            void bill() {}
+        }
+        try (var beans = disabledApplication(new Remote())) {
+            var error = assertThrows(SendoffException.class, beans.getBean(Worker.class)::start);
+            assertTrue(error.getMessage().contains("the broker of subscriber"), error::getMessage);
+        }
+    }
+
+    @Test
     void aDashDisablesOnlyThatSchedule() {
         class Disabled {
             @SendoffSchedule(name = "off", cron = "${report.cron:-}", zone = "Europe/Oslo")

@@ -58,7 +58,7 @@ class Shop {
     @PostMapping("/messages")
     public ResponseEntity<String> receive(@RequestHeader MultiValueMap<String, String> headers, InputStream body) {
         var response = webhooks.respond(headers, body, message -> sendoff.handle("billing", message, this::bill));
-        return ResponseEntity.status(response.status()).body(response.reason());
+        return ResponseEntity.status(response.status()).headers(all -> all.setAll(response.headers())).body(response.reason());
     }
 
     void bill(Message message) {

@@ -17,6 +17,7 @@ import com.zaxxer.hikari.HikariDataSource;
 import jakarta.persistence.EntityManagerFactory;
 import java.io.File;
 import java.io.IOException;
+import java.io.InputStream;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -332,6 +333,18 @@ abstract class Suite extends Fixture {
         signed(topic).forEach((name, values) -> request.header(name, values.get(0)));
         assertEquals(status, HttpClient.newHttpClient().send(request.build(), HttpResponse.BodyHandlers.discarding()).statusCode());
         assertRows(status == 204 ? 1 : 0, outbox);
+    }
+
+    @Test
+    void aWebhookPassesOnRetryAfter() {
+        var delay = Duration.ofMillis(1500);
+        for (var later : List.of(new RetryAfter(delay), RetryAfter.pause(delay))) {
+            var response = context.getBean(Webhooks.class).respond(signed("t"), InputStream.nullInputStream(), message -> {
+                throw later;
+            });
+            assertEquals(later.isPause ? 429 : 425, response.status());
+            assertEquals("2", response.headers().get("Retry-After"));
+        }
     }
 
     @Test

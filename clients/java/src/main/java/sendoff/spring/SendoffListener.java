@@ -21,6 +21,9 @@ public @interface SendoffListener {
 
     String[] topics();
 
+    /** The URL of a broker to receive from, usually as a placeholder. If it is empty, messages come from the outbox. */
+    String broker() default "";
+
     boolean transaction() default true;
 
     /** A level in the method's {@code @Transactional} overrides this one. */

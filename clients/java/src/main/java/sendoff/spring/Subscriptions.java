@@ -48,6 +48,9 @@ record Subscriptions(Worker worker, ApplicationContext context) {
         if (given.latest()) subscriber.latest();
         if (given.continueAfterGiveUp()) subscriber.continueAfterGiveUp();
         duration(given.waitFor(), subscriber::waitFor);
+
+        String broker = resolve(given.broker());
+        if (!broker.isEmpty()) subscriber.broker(broker);
         return subscriber;
     }
 
