@@ -7,6 +7,7 @@ import { execute, qualified, run } from "./operation.js";
 import { hasTable } from "./schema.js";
 import { parseSecrets, sign, webhookId } from "./signature.js";
 import { readOutbox, type SentMessage } from "./stored.js";
+import { matches } from "./topics.js";
 import { checkOptions } from "./validate.js";
 import type { VerifyOptions } from "./webhook.js";
 import { forgetAllProgress } from "./worker/progress.js";
@@ -22,12 +23,12 @@ const MORE_TABLES: Record<Dialect, string[]> = {
 /** The schema of 0.1.3 lacks these. */
 const NEWER_TABLES = ["outbox_fanned_out", "outbox_delivery", "outbox_outcome", "outbox_activity", "barrier_result"];
 
-/** Lists the messages that are in the outbox, in the order they were sent. A relay removes those that it publishes. */
+/** Lists the messages that are in the outbox, in the order they were sent. `topic` may be a pattern. A relay removes those that it publishes. */
 export function sent<C extends Connection>(connection: C, filter: { topic?: string } = {}): Returned<C, SentMessage[]> {
   return run(connection, function* (dialect) {
     checkOptions("the filter", filter, ["topic"]);
     const messages = yield* readOutbox(dialect);
-    return [...messages.values()].filter(({ topic }) => !topic.startsWith("$sendoff.") && topic === (filter.topic ?? topic));
+    return [...messages.values()].filter(({ topic }) => !topic.startsWith("$sendoff.") && matches(filter.topic ?? ">", topic));
   });
 }
 

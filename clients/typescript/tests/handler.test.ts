@@ -149,3 +149,11 @@ if (isFull) {
     assert.deepEqual(applied.map(({ topic }) => topic), ["/first", "/raw"]);
   });
 }
+
+test("sent takes a subscriber's patterns", () => {
+  const db = new Sqlite(":memory:");
+  migrate(db);
+  db.transaction(() => ["a", "a.b", "a.b.c"].forEach((topic) => send(db, { topic })))();
+
+  assert.deepEqual(["a", "a.*", "a.>"].map((topic) => sent(db, { topic }).length), [1, 1, 2]);
+});

@@ -11,7 +11,8 @@ const folders = new Map<string, string>();
 export function rootsFile(ca: unknown): string | undefined {
   try {
     const extra = process.env["NODE_EXTRA_CA_CERTS"];
-    const text = [(ca || undefined) ?? tls.getCACertificates?.() ?? [...tls.rootCertificates, extra ? readFileSync(extra) : ""]].flat().join("\n");
+    const roots = [(ca || undefined) ?? tls.getCACertificates?.() ?? [...tls.rootCertificates, extra ? readFileSync(extra) : ""]].flat();
+    const text = roots.map((root) => (ArrayBuffer.isView(root) ? new TextDecoder().decode(root as Uint8Array) : root)).join("\n");
     // Node.js was told to use OpenSSL's.
     if (!text) return undefined;
 

@@ -5,6 +5,7 @@ import type { Delivery } from "../delivery.js";
 import { type Driver, type Isolation, ISOLATIONS } from "../drivers/driver.js";
 import { invalid } from "../errors.js";
 import type { Log } from "../log.js";
+import { matches } from "../topics.js";
 import { checkPattern, checkOptions } from "../validate.js";
 import type { Around, AroundTransaction, AttemptContext, GiveUpContext } from "./context.js";
 import { onTicks, type Tick } from "./schedule.js";
@@ -176,10 +177,5 @@ export function checkCount(what: string, value: number, max: number, min = 1): n
 }
 
 export function takes({ topics }: Subscriber, topic: string): boolean {
-  const tokens = topic.split(".");
-  return topics.some((pattern) => {
-    const wanted = pattern.split(".");
-    const fits = wanted.at(-1) === ">" ? tokens.length >= wanted.length : tokens.length === wanted.length;
-    return fits && wanted.every((token, index) => token === "*" || token === ">" || token === tokens[index]);
-  });
+  return topics.some((pattern) => matches(pattern, topic));
 }
