@@ -11,8 +11,9 @@ import pytest
 from asgiref.sync import sync_to_async
 from django.core.handlers.base import BaseHandler
 from django.db import IntegrityError, connections, transaction
-from django.test import RequestFactory
+from django.test import RequestFactory, override_settings
 from django.test.runner import DiscoverRunner
+from django.urls import get_script_prefix
 from django.utils import timezone, translation
 from processes import eventually, running
 
@@ -197,3 +198,18 @@ def test_an_atomic_block_that_is_left_open_fails_only_its_attempt(new_store, pla
         eventually(lambda: sendoff.message_status(connection, id).state in ("handled", "quarantined"))
     assert (sendoff.message_status(connection, id).state, store.effects()) == ("handled", [2])
     connection.close()
+
+
+@drivers.slow
+@override_settings(FORCE_SCRIPT_NAME="/shop")
+def test_a_handler_has_the_sites_script_prefix(new_store):
+    connection = drivers.Django("django", "sqlite").connect(new_store("sqlite").prepare().url)
+    worker = sendoff.django.Worker(connection.alias)
+    prefixes = []
+    for name, has_transaction in {"write": True, "call": False}.items():
+        worker.subscribe(name, "t", lambda *_: prefixes.append(get_script_prefix()), transaction=has_transaction)
+
+    sendoff.send_in_own_transaction(connection, "t")
+    with worker:
+        eventually(lambda: len(prefixes) == 2)
+    assert prefixes == ["/shop/", "/shop/"]

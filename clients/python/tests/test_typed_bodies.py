@@ -1,10 +1,10 @@
 """Dataclasses, enums and Pydantic models as bodies."""
 
 from dataclasses import dataclass, field
-from datetime import datetime, timezone
+from datetime import date, datetime, timezone
 from decimal import Decimal
 from enum import Enum
-from typing import Literal
+from typing import Generic, Literal, TypeVar
 from uuid import UUID, uuid4
 
 import drivers
@@ -70,3 +70,51 @@ def test_a_pydantic_model_arrives_as_it_was_sent():
     parcel = Parcel(sentAt=datetime.now(timezone.utc))
     assert message([parcel]).json(list[Parcel]) == [parcel]
     check_mismatch(Parcel, {"sentAt": "secret"}, "at sentAt")
+
+
+Item = TypeVar("Item")
+
+
+@dataclass
+class Page(Generic[Item]):
+    items: list[Item]
+
+
+@dataclass
+class Count:
+    count: int
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (Count | Line, Line(1)),
+        (Line | Count, Count(1)),
+        (datetime | date, date(2030, 1, 1)),
+        (dict[Size, int], {Size.SMALL: 1}),
+    ],
+)
+def test_a_field_keeps_its_type(kind, value):
+    assert message(Page([value])).json(Page[kind]) == Page([value])
+
+
+@drivers.slow
+def test_pydantic_changes_no_value_silently():
+    import pydantic
+    from pydantic import BaseModel, Field
+
+    @pydantic.dataclasses.dataclass
+    class Step:
+        dry_run: bool = Field(False, serialization_alias="dryRun")
+
+    class Job(BaseModel, extra="forbid"):
+        steps: list[Step] | None = Field(None, validation_alias="allSteps")
+
+    for value in (Step(dry_run=True), Job(allSteps=[Step(dry_run=True)])):
+        assert message(value).json(type(value)) == value
+
+    class Login(BaseModel):
+        token: pydantic.SecretStr
+
+    with pytest.raises(sendoff.InvalidInput, match="secret in Login"):
+        message(Login(token="hush"))

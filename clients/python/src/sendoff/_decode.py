@@ -1,6 +1,5 @@
 """Converts parsed JSON to an annotated type. A mismatch names the field, but never its value."""
 
-import json
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import MISSING, fields, is_dataclass
@@ -8,9 +7,10 @@ from datetime import date, datetime, time
 from decimal import Decimal
 from enum import EnumMeta
 from types import NoneType, UnionType
-from typing import Any, Literal, NewType, Union, get_args, get_origin, get_type_hints
+from typing import Any, Literal, NewType, TypeVar, Union, get_args, get_origin, get_type_hints
 from uuid import UUID
 
+from . import _pydantic
 from ._errors import InvalidInput, Reject, undecodable
 from ._worker.summary import summary
 
@@ -37,16 +37,14 @@ def _convert(kind: Any, value: Any, path: str) -> Any:
     if isinstance(kind, NewType):
         return decode(kind.__supertype__, value, path)
     if origin in (Union, UnionType):
-        # A value that already has one of the types stays as it is.
-        for choice in sorted(arguments, key=lambda choice: choice is not type(value)):
+        for choice in sorted(arguments, key=lambda choice: _misfit(choice, value)):
             with suppress(Reject):
                 return decode(choice, value, path)
         raise ValueError
 
-    if hasattr(kind, "model_validate_json"):
-        # A strict model takes dates and enums only from JSON text.
-        return kind.model_validate_json(json.dumps(value))
-    if is_dataclass(kind):
+    if _pydantic.is_pydantic(kind):
+        return _pydantic.load(kind, value)
+    if is_dataclass(origin):
         return _dataclass(kind, _expect(value, dict), path)
 
     if origin in (list, Sequence, tuple):
@@ -62,6 +60,20 @@ def _convert(kind: Any, value: Any, path: str) -> Any:
             for key, item in _expect(value, dict).items()
         }
     return _scalar(kind, value)
+
+
+def _misfit(choice: Any, value: Any) -> int:
+    """Orders a union's types, so that the one that would change the value least is tried first."""
+    if choice is type(value):
+        return -2
+    if choice is date:
+        return -1
+    if not isinstance(value, dict):
+        return 0
+
+    known = getattr(choice, "model_fields", None) or getattr(get_origin(choice) or choice, "__dataclass_fields__", {})
+    aliases = {getattr(field, "serialization_alias", None) or name for name, field in known.items()}
+    return len(value.keys() - aliases) * 2 + bool(aliases - value.keys())
 
 
 def _scalar(kind: Any, value: Any) -> Any:
@@ -83,14 +95,25 @@ def _scalar(kind: Any, value: Any) -> Any:
 
 
 def _dataclass(kind: Any, given: dict[str, Any], path: str) -> Any:
-    hints = get_type_hints(kind)
+    origin = get_origin(kind) or kind
+    variables = dict(zip(getattr(origin, "__parameters__", ()), get_args(kind), strict=False))
+    hints = {name: _substituted(hint, variables) for name, hint in get_type_hints(origin).items()}
+
     values = {}
-    for field in fields(kind):
+    for field in fields(origin):
         if field.init and field.name in given:
             values[field.name] = decode(hints[field.name], given[field.name], f"{path}.{field.name}")
         elif field.init and field.default is MISSING and field.default_factory is MISSING:
             raise undecodable(f"{path}.{field.name} is missing")
-    return kind(**values)
+    return origin(**values)
+
+
+def _substituted(hint: Any, variables: Mapping[Any, Any]) -> Any:
+    if isinstance(hint, TypeVar):
+        return variables.get(hint, Any)
+    if get_origin(hint) and (parameters := getattr(hint, "__parameters__", ())):
+        return hint[tuple(variables.get(parameter, Any) for parameter in parameters)]
+    return hint
 
 
 def _expect(value: Any, *kinds: type) -> Any:

@@ -10,6 +10,7 @@ from enum import Enum
 from typing import Any
 from uuid import UUID
 
+from . import _pydantic
 from ._errors import InvalidInput
 
 Identifier = str | int | UUID
@@ -112,15 +113,27 @@ def due_time(due_at: datetime | None, delay: timedelta | None) -> datetime | Non
 def _json_default(value: Any) -> object:
     if isinstance(value, Enum):
         return value.value
-    if hasattr(type(value), "model_dump"):
-        return value.model_dump(mode="json", by_alias=True, round_trip=True)
+    if _pydantic.is_pydantic(type(value)):
+        return _pydantic.dump(value)
     if is_dataclass(type(value)) and not isinstance(value, BaseException):
-        return {field.name: getattr(value, field.name) for field in fields(value)}
+        return {field.name: _with_plain_keys(getattr(value, field.name)) for field in fields(value)}
     if isinstance(value, date | time):
         return value.isoformat()
     if isinstance(value, UUID | Decimal):
         return str(value)
     raise TypeError(f"it contains a value of type {type(value).__name__}")
+
+
+def _with_plain_keys(value: object) -> object:
+    """The json module does not pass keys to `default`."""
+    if isinstance(value, list | tuple):
+        return [_with_plain_keys(item) for item in value]
+    if not isinstance(value, dict):
+        return value
+
+    converted = Enum | date | time | UUID | Decimal
+    keys = [_json_default(key) if isinstance(key, converted) else key for key in value]
+    return dict(zip(keys, map(_with_plain_keys, value.values()), strict=True))
 
 
 def to_json(what: str, value: object) -> str:

@@ -1,19 +1,22 @@
 """The worker for asynchronous connections."""
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any
+from weakref import WeakSet
 
 from .. import _values
 from .._errors import without_locals
 from .._message import Message
 from .._once import entering_async
-from . import wakeup
+from . import pools, wakeup
 from .base import STOP_TIMEOUT, BaseWorker
 from .drain import drain
 from .handling import Resources
-from .signals import SIGNAL_CHECK_SECONDS, on_signal
+from .instances import classes, instances
+from .signals import SIGNAL_CHECK_SECONDS, on_signal, pass_to_server
 from .subscriber import Subscriber
 from .tasks import Tasks
 from .turns import Turns
@@ -39,7 +42,7 @@ class Worker(BaseWorker):
         limits = self._limits(environment)
         turns = Turns(asyncio.Semaphore, limits)
         enter = entering_async(self._connect)
-        resources = Resources(enter, self._lend_pool, self._hooks(), True, turns.take, self._forget_session)
+        resources = Resources(enter, self._lend_pool, self._hooks(), True, turns.take, self._session_cleanup())
         self._tasks = {kind: Tasks(resources, limits) for kind in (True, False)}
         self._relay = self._new_relay(program, environment, resources, self._tasks)
         try:
@@ -48,6 +51,18 @@ class Worker(BaseWorker):
         except BaseException:
             await self.stop(timedelta(0))
             raise
+
+    def _session_cleanup(self) -> Callable[[], Awaitable[None]]:
+        """A handler may use any session that is scoped to its task, and each would keep a connection for ever."""
+        found = instances(classes("sqlalchemy.ext.asyncio", "async_scoped_session"))
+        sessions = WeakSet(session for session in found if session.registry.scopefunc is asyncio.current_task)
+
+        async def clean_up() -> None:
+            for pool in (self._pool, *sessions):
+                if isinstance(removal := pools.forget_session(pool), Awaitable):
+                    await removal
+
+        return clean_up
 
     async def stop(self, timeout: timedelta = STOP_TIMEOUT) -> None:
         """Waits so long for running handlers, and then cancels them. Their messages are delivered again."""
@@ -74,11 +89,14 @@ class Worker(BaseWorker):
         loop = asyncio.get_running_loop()
         stopped = self._stopped = asyncio.Event()
         # Deliveries can begin before `start` returns.
-        with on_signal(lambda: loop.call_soon_threadsafe(stopped.set)):
+        with on_signal(lambda: loop.call_soon_threadsafe(stopped.set)) as received:
             async with self:
                 while not stopped.is_set():
                     with suppress(asyncio.TimeoutError):
                         await asyncio.wait_for(stopped.wait(), SIGNAL_CHECK_SECONDS)
+
+        for number in received:
+            pass_to_server(number)
 
     async def drain(self, connection: Any, /, *, advance: timedelta | None = None, attempt: int = 1) -> int:
         """The asynchronous version of `sendoff.Worker.drain`."""

@@ -9,7 +9,10 @@ from typing import Any
 
 from asgiref.sync import async_to_sync, iscoroutinefunction
 from django import VERSION
+from django.conf import settings
+from django.core.cache import caches
 from django.db import DEFAULT_DB_ALIAS, close_old_connections, connections, reset_queries
+from django.urls import set_script_prefix
 from django.utils import timezone, translation
 from django.utils.module_loading import autodiscover_modules
 
@@ -83,19 +86,17 @@ class Worker(blocking.Worker):
     @contextmanager
     def _connection(self) -> Iterator[Any]:
         # Django does this around each request.
-        reset_queries()
         close_old_connections()
         try:
-            with refusing_open_blocks():
+            with _as_request():
                 yield connections[self.using]
         finally:
             close_old_connections()
 
     @contextmanager
     def _lend_pool(self) -> Iterator[Any]:
-        reset_queries()
         try:
-            with refusing_open_blocks():
+            with _as_request():
                 yield connections[self.using]
         finally:
             # With CONN_MAX_AGE, each of up to 1,000 threads would keep one.
@@ -130,6 +131,19 @@ class Worker(blocking.Worker):
         except urls.Inexpressible as error:
             raise error.asking_for_store() from None
         return self._environment(url, url)
+
+
+@contextmanager
+def _as_request() -> Iterator[None]:
+    reset_queries()
+    # The prefix belongs to a thread, but Django caches MEDIA_URL and STATIC_URL with it for the whole process.
+    set_script_prefix(settings.FORCE_SCRIPT_NAME or "/")
+
+    try:
+        with refusing_open_blocks():
+            yield
+    finally:
+        caches.close_all()
 
 
 def _is_loading_tests() -> bool:
