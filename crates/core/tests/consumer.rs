@@ -44,6 +44,10 @@ impl Broker {
         let waiting = all.values().filter(|stored| stored.due.is_some()).count();
         (waiting, all.len() - waiting)
     }
+
+    pub(crate) fn most_deliveries(&self) -> Option<u64> {
+        self.0.lock().unwrap().values().map(|stored| stored.delivered).max()
+    }
 }
 
 #[async_trait]

@@ -148,11 +148,28 @@ async fn a_full_or_paused_subscriber_holds_no_message_of_the_broker() {
             assert_eq!(fixture.broker.counts(), (50 - stored, 0));
             assert_eq!(fixture.status().await.state(), state);
 
-            pauses.resume(&scope).await.unwrap();
+            pauses.resume(Some(&scope)).await.unwrap();
             sleep(A_WHILE).await;
             assert_eq!(fixture.status().await.state(), SubscriberState::Ok);
         };
         fixture.worker(&["orders"]).intake_backlog_max(20).build().unwrap().run(steps).await;
         assert_eq!(fixture.ids(), Vec::from_iter(0..50));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn deploys_use_no_deliveries_while_a_subscriber_is_full_or_paused() {
+    for (scope, deliveries) in
+        [(PauseScope::Key("ada".into()), 1), (PauseScope::Target("billing".into()), 0)]
+    {
+        let fixture = Fixture::new().await;
+        fixture.store.pauses().unwrap().pause(&scope, "").await.unwrap();
+        (0..50).for_each(|id| fixture.broker.send(message("orders", id)));
+
+        for _ in 0..3 {
+            let worker = fixture.worker(&["orders"]).intake_backlog_max(20);
+            worker.build().unwrap().run(sleep(A_WHILE)).await;
+        }
+        assert_eq!(fixture.broker.most_deliveries(), Some(deliveries));
     }
 }

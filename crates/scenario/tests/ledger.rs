@@ -37,6 +37,10 @@ pub(crate) struct Ledger {
     pub(crate) batches: BTreeMap<String, Batch>,
     pub(crate) calls: Vec<Call>,
     pub(crate) published: Vec<(String, Moment)>,
+    /// When each of the broker's messages was first stored.
+    pub(crate) taken_in: BTreeMap<String, Moment>,
+    /// When the store counted a full backlog.
+    pub(crate) full_backlogs: Vec<Moment>,
     pub(crate) acts: Vec<Act>,
     pub(crate) pauses: Vec<(PauseScope, Span)>,
     pub(crate) faults: Vec<(Fault, Span)>,

@@ -137,10 +137,31 @@ forward! {
     }
 }
 
-forward! {
-    IntakeStore to intake_store {
-        take_in(subscriber: [&str], messages: [&[Incoming]]) -> ();
-        pending(subscriber: [&str], rows_max: [u64]) -> (u64, u64);
+#[async_trait]
+impl IntakeStore for Link {
+    async fn take_in(&self, subscriber: &str, messages: &[Incoming]) -> Result<()> {
+        let statement = async {
+            self.intake_store().take_in(subscriber, messages).await?;
+
+            let mut ledger = self.world.ledger();
+            let now = ledger.now();
+            for incoming in messages {
+                ledger.taken_in.entry(incoming.message.id().to_owned()).or_insert(now);
+            }
+            Ok(())
+        };
+        self.call(statement).await
+    }
+
+    async fn pending(&self, subscriber: &str, rows_max: u64) -> Result<(u64, u64)> {
+        let (rows, bytes) = self.call(self.intake_store().pending(subscriber, rows_max)).await?;
+
+        if rows >= rows_max {
+            let mut ledger = self.world.ledger();
+            let now = ledger.now();
+            ledger.full_backlogs.push(now);
+        }
+        Ok((rows, bytes))
     }
 }
 

@@ -18,6 +18,9 @@ pub(crate) trait BulkStep: Send + Sync + 'static {
 
     /// While this is false, the consumer keeps its lease and leaves the messages to the broker.
     fn is_open(&self) -> watch::Receiver<bool>;
+
+    /// Closes until it has confirmed that there is room.
+    fn recheck(&self);
 }
 
 #[derive(Clone)]

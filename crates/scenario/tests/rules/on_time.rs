@@ -9,8 +9,8 @@ use sendoff_core::store::PauseScope;
 use super::facts::{CANCELS, DELETES, Facts, REPEATS, REQUEUES, SECOND, last, overlap, until};
 use crate::entries::{Command, Conduct, Fault, Setting};
 use crate::handler::RETRY_AFTER;
-use crate::ledger::{Call, Job, Moment, Sent};
-use crate::scenario::Definition;
+use crate::ledger::{Call, Job, Moment, Sent, Span};
+use crate::scenario::{Definition, REMOTE};
 use crate::view::{Row, View};
 
 /// A few polls.
@@ -96,7 +96,7 @@ fn is_fanned_out(facts: &Facts<'_>, sent: &Sent) {
         .pauses
         .iter()
         .any(|(scope, pause)| !matches!(scope, PauseScope::Target(_)) && overlap(pause, &span));
-    if is_paused || !facts.is_calm(&span) {
+    if is_paused || waits_at_broker(facts, sent, &span) || !facts.is_calm(&span) {
         return;
     }
 
@@ -111,6 +111,16 @@ fn is_fanned_out(facts: &Facts<'_>, sent: &Sent) {
             facts.report("a message stays in the outbox", view.at, job);
         }
     }
+}
+
+/// A subscriber does not read while it is paused or its backlog is full.
+fn waits_at_broker(facts: &Facts<'_>, sent: &Sent, span: &Span) -> bool {
+    let own_scope = PauseScope::Target(REMOTE.to_owned());
+    let mut pauses = facts.ledger.pauses.iter();
+    let is_paused = pauses.any(|(scope, pause)| *scope == own_scope && overlap(pause, span));
+    let is_full = facts.ledger.full_backlogs.iter().any(|at| span.contains(at));
+
+    sent.topic == REMOTE && (is_paused || is_full)
 }
 
 /// The first delivery of each key that has no documented reason to wait.
@@ -251,7 +261,10 @@ fn is_in_window(facts: &Facts<'_>, row: &Row, at: Moment) -> bool {
     let recently = last(window, at);
     let sent_at = match facts.ledger.message(&job.id) {
         Some(sent) if facts.stays_member(job) || sent.key.is_none() => return false,
-        Some(sent) => sent.due.unwrap_or(sent.transaction.end),
+        Some(sent) => {
+            let taken_in = facts.ledger.taken_in.get(&sent.id).copied();
+            taken_in.or(sent.due).unwrap_or(sent.transaction.end)
+        }
         None => facts.rows(job)[0].0,
     };
 

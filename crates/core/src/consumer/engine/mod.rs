@@ -241,8 +241,20 @@ impl Engine {
         if is_active && !self.is_active {
             self.recovering = self.ordered();
             self.parts.progress.ready.set(true);
+            self.wait_for_sink();
         }
         self.is_active = is_active;
+    }
+
+    /// Brokers limit how often a message is delivered, so a new reader must not read what it
+    /// would have to return.
+    fn wait_for_sink(&mut self) {
+        if let Sink::Bulk(step) = &self.parts.sink
+            && !self.parts.subscription.can_hold()
+        {
+            step.recheck();
+            self.has_withdrawn = true;
+        }
     }
 
     /// Returns how many more messages fit in memory. The size of the next batch is not known in

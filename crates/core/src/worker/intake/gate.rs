@@ -61,16 +61,21 @@ impl Gate {
         Ok(admitted)
     }
 
+    /// Forgets the allowance, which another reader may have used up.
+    pub(super) fn recheck(&self) {
+        *self.allowance() = Allowance::default();
+        self.is_open.send_replace(false);
+    }
+
     /// Runs until it is dropped.
     pub(super) async fn keep_reopening(&self) {
         let mut is_open = self.is_open.subscribe();
         while is_open.wait_for(|is_open| !is_open).await.is_ok() {
-            sleep(CHECK_EVERY).await;
-
             match self.has_room().await {
                 Ok(has_room) => _ = self.is_open.send_replace(has_room),
                 Err(error) => self.setup.store_failed(error),
             }
+            sleep(CHECK_EVERY).await;
         }
     }
 

@@ -117,6 +117,10 @@ impl BulkStep for IntakeStep {
     fn is_open(&self) -> watch::Receiver<bool> {
         self.gate.is_open.subscribe()
     }
+
+    fn recheck(&self) {
+        self.gate.recheck();
+    }
 }
 
 fn is_about_message(error: &Error) -> bool {
