@@ -15,7 +15,6 @@ def test_it_returns_scoped_sessions_connections_and_passes_on_the_servers_signal
     from sqlalchemy.orm import sessionmaker
 
     store = new_store("postgres").prepare()
-    sendoff.send_in_own_transaction(store.connection, "t")
     engine = create_async_engine("postgresql+asyncpg:" + store.url.partition(":")[2])
     sessions = sessionmaker(engine, class_=AsyncSession)
     scoped = async_scoped_session(sessions, asyncio.current_task)
@@ -27,6 +26,7 @@ def test_it_returns_scoped_sessions_connections_and_passes_on_the_servers_signal
         signal.raise_signal(signal.SIGTERM)
 
     async def serve():
+        await sendoff.aio.send_in_own_transaction(engine, "t")
         await asyncio.wait_for(worker.run(), 60)
         assert not scoped.registry.registry
         await engine.dispose()
