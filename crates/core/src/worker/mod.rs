@@ -20,6 +20,7 @@ mod heartbeat;
 mod idle;
 mod in_process;
 mod intake;
+mod intake_state;
 mod members;
 mod message_status;
 mod poll;
@@ -61,7 +62,6 @@ pub use upgrade::{remove_subscriber, remove_subscriber_with, subscribers};
 pub use values::without_values;
 
 use self::handler::Around;
-use self::intake::Intake;
 use self::setup::Setup;
 use crate::backend::Store;
 use crate::consumer::Handling;
@@ -271,7 +271,7 @@ impl WorkerBuilder {
             } else {
                 register::warn_of_mistakes(&setup);
                 if setup.has_timers {
-                    setup.intakes = Intake::all_of(&setup)?;
+                    setup.intakes = intake::all_of(&setup)?;
                 }
                 for one in setup.subscribers.clone() {
                     one.warn(setup.settings.policy(), setup.concurrency);

@@ -9,7 +9,7 @@ use tokio::sync::{Mutex, Notify, Semaphore};
 
 use super::cancellations::Cancellations;
 use super::handler::Around;
-use super::intake::Intake;
+use super::intake_state::Intake;
 use super::subscriber::Subscriber;
 use crate::backend::Store;
 use crate::error::{Error, Result};

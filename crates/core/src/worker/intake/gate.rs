@@ -6,10 +6,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::{Intake, store_of};
+use super::store_of;
 use crate::error::Result;
 use crate::message::Message;
 use crate::store::PauseScope;
+use crate::worker::intake_state::Intake;
 use crate::worker::setup::Setup;
 
 const BACKLOG_BYTES_MAX: u64 = 512 << 20;

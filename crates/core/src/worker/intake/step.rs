@@ -7,12 +7,13 @@ use async_trait::async_trait;
 use tokio::sync::{mpsc, watch};
 
 use super::gate::Gate;
-use super::{Intake, store_of};
+use super::store_of;
 use crate::consumer::{BulkStep, HandlerError, StepError};
 use crate::error::{Error, ErrorKind, Result};
 use crate::message::{Message, StoredMessage};
 use crate::relay::local_worker::Arrival;
 use crate::store::delivery::{BATCH_HEADER, Incoming, Subscribers, prefixed};
+use crate::worker::intake_state::Intake;
 use crate::worker::setup::Setup;
 
 /// Replaces [`BATCH_HEADER`], which would make the message a member of a local batch with that id.
