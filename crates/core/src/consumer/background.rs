@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 
 use super::lease::Lease;
 use super::{ConsumerStore, KeyOrder, Parts, backlog};
@@ -17,12 +18,18 @@ const SWEEP_ROWS: u32 = 5_000;
 /// The delay after a full sweep. It lets the store do other work and the lease be renewed.
 const SWEEP_AGAIN: Duration = Duration::from_millis(20);
 
+/// The requeued messages that one poll found.
+pub(super) struct RequeuePoll {
+    pub(super) started_at: Instant,
+    pub(super) messages: Vec<Requeued>,
+}
+
 /// The background task. Dropping this aborts it; [`Background::release`] releases the lease first.
 pub(super) struct Background {
     task: tokio::task::JoinHandle<()>,
     /// The lease's expiry on the boot clock, or zero if the lease is not held.
     pub(super) lease_until: watch::Receiver<Duration>,
-    pub(super) requeued: mpsc::Receiver<Vec<Requeued>>,
+    pub(super) requeued: mpsc::Receiver<RequeuePoll>,
     stop: Option<tokio::sync::oneshot::Sender<()>>,
 }
 
@@ -81,7 +88,7 @@ struct Worker {
 impl Worker {
     async fn run(
         mut self,
-        found: mpsc::Sender<Vec<Requeued>>,
+        found: mpsc::Sender<RequeuePoll>,
         stopped: tokio::sync::oneshot::Receiver<()>,
     ) {
         tokio::select! {
@@ -94,7 +101,7 @@ impl Worker {
         }
     }
 
-    async fn run_loop(&mut self, found: mpsc::Sender<Vec<Requeued>>) {
+    async fn run_loop(&mut self, found: mpsc::Sender<RequeuePoll>) {
         let renew_every = self.lease_duration / 3;
         let mut renew = tokio::time::interval(renew_every);
         let mut poll_timer = tokio::time::interval(self.poll);
@@ -140,13 +147,15 @@ impl Worker {
         }
     }
 
-    async fn poll_requeued(&self, found: &mpsc::Sender<Vec<Requeued>>) {
+    async fn poll_requeued(&self, found: &mpsc::Sender<RequeuePoll>) {
         if !self.has_lease() || found.capacity() == 0 {
             return;
         }
+
+        let started_at = Instant::now();
         match self.store.requeued_deliveries(&self.name, REQUEUED_MAX).await {
-            Ok(requeued) if requeued.is_empty() => {}
-            Ok(requeued) => drop(found.try_send(requeued)),
+            Ok(messages) if messages.is_empty() => {}
+            Ok(messages) => drop(found.try_send(RequeuePoll { started_at, messages })),
             Err(error) => tracing::debug!(%error, "failed to read requeued messages"),
         }
     }

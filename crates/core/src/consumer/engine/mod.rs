@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::background::Background;
+use super::background::{Background, RequeuePoll};
 use super::default_source::DefaultSource;
 use super::outage::Outage;
 use super::port::Delivery;
@@ -85,10 +85,7 @@ async fn run_loop(parts: Parts, mut stop: BoxFuture<'_, ()>) -> Result<ConsumerC
                 engine.check_lease(&mut background).await;
                 engine.ended(ended.ok()).await;
             }
-            Some(requeued) = background.requeued.recv() => {
-                let ordered = engine.ordered();
-                requeued.into_iter().for_each(|one| engine.queues.requeue(one, ordered));
-            }
+            Some(poll) = background.requeued.recv() => engine.on_requeued(poll),
             _ = engine.keep.tick() => engine.responder.keep(engine.queues.receipts()).await,
             _ = engine.recovery_timer.tick(), if engine.recovering && engine.is_reading() => engine.check_recovery().await,
             _ = engine.overdue_timer.tick() => engine.check_overdue().await,
@@ -128,6 +125,8 @@ struct Engine {
     begins_at: Instant,
     /// After a broker failure, no deliveries are requested before this time.
     receives_at: Instant,
+    /// When a requeued message last left the memory. An earlier poll may still list it.
+    requeued_settled_at: Option<Instant>,
     store_failures_in_a_row: u32,
     broker_failures_in_a_row: u32,
     keep: tokio::time::Interval,
@@ -158,6 +157,7 @@ impl Engine {
             recovering: true,
             begins_at: Instant::now(),
             receives_at: Instant::now(),
+            requeued_settled_at: None,
             store_failures_in_a_row: 0,
             broker_failures_in_a_row: 0,
             keep: timer(parts.subscription.ack_wait() / 3),
@@ -209,7 +209,8 @@ impl Engine {
                 return Err(error);
             }
 
-            tracing::warn!(consumer = self.parts.name.as_str(), %error, "not ready yet");
+            let from = self.parts.subscription.address();
+            tracing::warn!(consumer = self.parts.name.as_str(), from, %error, "not ready yet");
             tokio::time::sleep(self.broker_failed().min(OUTAGE_WAIT_MAX)).await;
         }
     }
@@ -279,6 +280,17 @@ impl Engine {
                 work.others = self.queues.others(self.parts.settings.window / 2);
             }
             self.tasks.spawn(Arc::clone(&self.executor).work(work));
+        }
+    }
+
+    fn on_requeued(&mut self, poll: RequeuePoll) {
+        if Some(poll.started_at) <= self.requeued_settled_at {
+            return;
+        }
+
+        let ordered = self.ordered();
+        for message in poll.messages {
+            self.queues.requeue(message, ordered);
         }
     }
 

@@ -65,6 +65,9 @@ impl Engine {
         if self.queues.is_revoked(position) {
             self.queues.settle(position);
         }
+        if matches!(position, Position::Quarantine(_)) && !self.queues.contains(position) {
+            self.requeued_settled_at = Some(Instant::now());
+        }
     }
 
     async fn apply(&mut self, work: &Work, end: End, verdict: Option<Verdict>, was_retry: bool) {
