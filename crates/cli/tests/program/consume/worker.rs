@@ -14,6 +14,11 @@ fn billing_of(folder: &Folder) -> Value {
     run(folder, "subscribers")["subscribers"][0].take()
 }
 
+fn deliveries_in(folder: &Folder) -> u32 {
+    let count = "SELECT count(*) FROM sendoff_outbox_delivery";
+    folder.database().query_row(count, [], |row| row.get(0)).unwrap()
+}
+
 impl Fixture {
     /// The backlog's limit makes the worker give messages back to the broker, and read them again.
     pub(super) fn a_worker_continues(&self) {
@@ -82,12 +87,12 @@ fn a_moved_subscriber_gets_no_superseded_update() {
     let options = json!({ "protocol": 3, "latest": true, "wait_ms": 1_000 });
     let mut application = Application::start_with(folder, &options);
     assert_eq!(application.answer("applied"), "a2");
-    await_counts(folder, &[("due", 0)]);
+    until("it has no deliveries", || deliveries_in(folder) == 0);
 
     run(folder, "pause --topic orders.>");
     send(folder, "a3");
     await_counts(folder, &[("paused", 1)]);
-    assert_eq!(billing_of(folder)["waiting"], 0);
+    assert_eq!(deliveries_in(folder), 0);
     application.stop();
     run(folder, "subscribers remove billing");
 
