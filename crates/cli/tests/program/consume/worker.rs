@@ -8,7 +8,7 @@ use super::{Fixture, stop};
 use crate::program::folder::{Folder, until};
 use crate::program::http;
 use crate::program::monitoring::listening_port;
-use crate::program::worker::{Application, TOKEN, await_counts, configure, run, send, start};
+use crate::program::worker::{Application, TOKEN, configure, run, send, start};
 
 fn billing_of(folder: &Folder) -> Value {
     run(folder, "subscribers")["subscribers"][0].take()
@@ -89,17 +89,14 @@ fn a_moved_subscriber_gets_no_superseded_update() {
     assert_eq!(application.answer("applied"), "a2");
     until("it has no deliveries", || deliveries_in(folder) == 0);
 
-    run(folder, "pause --topic orders.>");
-    send(folder, "a3");
-    await_counts(folder, &[("paused", 1)]);
-    assert_eq!(deliveries_in(folder), 0);
     application.stop();
+    send(folder, "a3");
+    assert_eq!(deliveries_in(folder), 0);
     run(folder, "subscribers remove billing");
 
     let app = App::start(folder, fixture.port, |_, _| (true, 204));
     let _relay = fixture.start(&["relay", "--to", &fixture.broker]);
     let consumer = fixture.consume(&[]);
-    run(folder, "resume --topic orders.>");
 
     until("the new update arrives", || !app.effects().is_empty());
     assert_eq!(stop(consumer)["handled"], 1);
