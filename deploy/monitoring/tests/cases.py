@@ -2,6 +2,7 @@
 
 import json
 import signal
+import socket
 import subprocess
 import time
 from collections.abc import Callable, Iterator
@@ -444,6 +445,16 @@ def trimmed_stream(outbox: Outbox) -> Steps:
     stop(consumer)
 
 
+def configure_stream(port: int, action: str, subject: str) -> None:
+    body = json.dumps({"name": "SHOP", "subjects": [subject]})
+    request = f"CONNECT {{}}\r\nSUB reply 1\r\nPUB $JS.API.STREAM.{action}.SHOP reply {len(body)}\r\n{body}\r\n"
+
+    with socket.create_connection(("127.0.0.1", port), timeout=30) as connection, connection.makefile() as lines:
+        connection.sendall(request.encode())
+        reply = next(line for line in lines if line.startswith("{"))
+    assert "error" not in json.loads(reply), reply
+
+
 @fires("ConsumerStalled")
 def wrong_prefix(outbox: Outbox) -> Steps:
     port = free_port()
@@ -451,10 +462,14 @@ def wrong_prefix(outbox: Outbox) -> Steps:
     spawn(outbox.stack, log, "nats-server", "-a", "127.0.0.1", "-p", str(port), "-js", "-sd", "nats")
     wait_until("NATS is ready", lambda: "Server is ready" in log.read_text())
 
-    outbox.send("204")
-    outbox.sendoff(f"relay --once --to nats://127.0.0.1:{port}/SHOP?create=true")
+    # NATS 2.9 refuses a new filter that matches nothing, so the stream changes afterwards.
+    broker = f"nats://127.0.0.1:{port}/SHOP?prefix=old"
+    configure_stream(port, "CREATE", "old.>")
     outbox.relay()
-    consumer = outbox.consumer(f"nats://127.0.0.1:{port}/SHOP?prefix=shpo", outbox.target)
+    stop(outbox.consumer(broker, outbox.target))
+    configure_stream(port, "UPDATE", "new.>")
+
+    consumer = outbox.consumer(broker, outbox.target)
     yield
     assert "matches none of the stream's subjects" in outbox.log()
     stop(consumer)
