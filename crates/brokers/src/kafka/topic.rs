@@ -19,7 +19,7 @@ pub(super) fn is_missing(code: Code) -> bool {
 
 /// Why a topic is unusable. `acl` is the operation that the caller needs.
 pub(super) fn unusable(topic: &str, code: Code, acl: &str) -> Error {
-    let error = |kind| Error::new(kind, "using a Kafka topic").subject(topic);
+    let error = |kind| Error::new(kind, "finding the Kafka partitions").subject(topic);
     if is_missing(code) {
         error(ErrorKind::NotFound).detail("it does not exist").advice("create the topic")
     } else if code == Code::TopicAuthorizationFailed {

@@ -112,7 +112,11 @@ pub(super) fn source_and_id(delivery: &Delivery) -> Option<(&[u8], &[u8])> {
 /// How often a quorum queue has delivered the message before. A classic queue does not count.
 pub(super) fn delivery_count(delivery: &Delivery) -> Option<u64> {
     // On a first delivery, the header is a copy from a message that someone published again.
-    let headers = delivery.properties.headers().as_ref().filter(|_| delivery.redelivered)?;
+    if !delivery.redelivered {
+        return None;
+    }
+
+    let headers = delivery.properties.headers().as_ref()?;
     let count = scalar(headers.inner().get("x-delivery-count")?)?;
     std::str::from_utf8(&count).ok()?.parse().ok()
 }

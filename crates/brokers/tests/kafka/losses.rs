@@ -84,6 +84,21 @@ async fn records_that_were_deleted_unread_are_counted() {
 }
 
 #[tokio::test]
+async fn a_recreated_topic_is_read_from_its_beginning() {
+    let topic = Topic::new(1, &[]);
+    publish(&topic, 0, &[1, 2]).await;
+    // After the failed fetch, the client waits while the new topic grows past its position.
+    let subscription = member(&topic, "fetch.error.backoff.ms=3000");
+    assert_eq!(handle_until(&*subscription, |_| committed(&topic) == 2).await, [1, 2]);
+
+    admin(&topic).delete_topics(&[&topic.name], &AdminOptions::new()).await.unwrap();
+    topic.kafka.create_topic(&topic.name, 1, &[]).unwrap();
+    publish(&topic, 0, &[3, 4, 5]).await;
+
+    assert_eq!(receive(&*subscription, 3).await.iter().map(id).collect::<Vec<_>>(), [3, 4, 5]);
+}
+
+#[tokio::test]
 async fn a_corrupt_batch_stops_only_its_partition_until_it_is_repaired() {
     let topic = Topic::new(2, &[]);
     publish(&topic, 0, &[1, 2, 3]).await;

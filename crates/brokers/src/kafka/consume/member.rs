@@ -1,7 +1,7 @@
 //! A thread that polls librdkafka's consumer into a small buffer. It keeps polling while handlers
 //! are stuck, so that the member stays in its group and answers rebalances.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
@@ -20,7 +20,7 @@ use tokio::sync::{Notify, SetOnce};
 use super::backlog::{self, Resets};
 use super::corruption::{self, is_corruption};
 use super::offsets::{Offsets, Partition, Position, list_of, partitions_in};
-use super::start;
+use super::{recreation, start};
 use crate::kafka::address::Address;
 use crate::kafka::diagnosis::{Diagnosis, check_config, code, setup_failed};
 use crate::kafka::record::read_delivery;
@@ -68,6 +68,8 @@ struct State {
     corruption: String,
     /// The partitions that have stopped at a corrupt batch, with those words.
     stopped: BTreeMap<Partition, String>,
+    /// The topics in which the client's positions have lost their meaning.
+    recreated: BTreeSet<String>,
 }
 
 impl State {
@@ -116,6 +118,7 @@ impl Member {
         {
             config.set("session.timeout.ms", session_ms);
         }
+        recreation::log_topic_ids(&mut config);
         // librdkafka commits what we store: periodically, before a revocation and on leaving.
         config.set("group.id", group).set("enable.auto.offset.store", "false");
         config
@@ -214,9 +217,19 @@ impl Member {
         });
 
         self.store_offsets(&client);
+        self.rewind_recreated(&client);
         drop(client);
         lock(&self.state).offsets = Offsets::default();
         let _ = self.left.set(());
+    }
+
+    fn rewind_recreated(&self, client: &BaseConsumer<Self>) {
+        let topics = lock(&self.state).recreated.clone();
+        if !topics.is_empty()
+            && let Err(error) = recreation::rewind(client, &topics)
+        {
+            tracing::warn!(%error, ?topics, "failed to rewind recreated topics; check the group's offsets");
+        }
     }
 
     /// Leaves the group. The next fetch joins it again.
@@ -304,8 +317,14 @@ impl Member {
             }
 
             self.count_deleted(client);
-            let measured = backlog::measure(client, &self.topics);
-            lock(&self.state).backlog = measured.unwrap_or_default();
+            match backlog::measure(client, &self.topics) {
+                Ok(backlog) => lock(&self.state).backlog = backlog,
+                // A stall lasts until a measurement shows its end.
+                Err(error) => {
+                    tracing::debug!(%error, "failed to measure the lag");
+                    lock(&self.state).backlog.messages = None;
+                }
+            }
         }
     }
 
@@ -344,6 +363,9 @@ impl Member {
         let content =
             read_delivery(record).map(|content| self.naming.apply_to_source("kafka:", content));
         let mut state = lock(&self.state);
+        if state.recreated.contains(record.topic()) {
+            return;
+        }
 
         let is_suspect =
             state.suspects < SUSPECTS && record.timestamp().to_millis() < self.joined_ms;
@@ -398,6 +420,10 @@ impl Member {
     /// Starts from the client's positions, because they also pass aborted records and transaction
     /// markers, and carry the leader epoch by which the next member detects a truncated log.
     fn store_offsets(&self, client: &BaseConsumer<Self>) {
+        if !lock(&self.state).recreated.is_empty() {
+            return;
+        }
+
         if let Ok(mut positions) = client.position() {
             lock(&self.state).offsets.hold_back(&mut positions);
             if self.starts_at_end {
@@ -425,6 +451,17 @@ impl ClientContext for Member {
                 lock(&self.state).resets.entry(partition).or_insert(offset);
             }
         }
+
+        if let Some(topic) = recreation::recreated_topic(text) {
+            tracing::warn!(
+                event = "topic_recreated",
+                topic,
+                "the Kafka topic was deleted and created again; reading it from its beginning"
+            );
+            lock(&self.state).recreated.insert(topic.to_owned());
+            self.leave();
+        }
+
         self.diagnosis.log(level, facility, text);
     }
 

@@ -5,6 +5,7 @@ mod corruption;
 mod member;
 mod offsets;
 mod queries;
+mod recreation;
 mod start;
 
 use std::fmt;
