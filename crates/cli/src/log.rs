@@ -30,10 +30,12 @@ pub(crate) fn begin(configuration: &Configuration, quiet_scripts: bool) {
         "info" | "warn" if quiet_scripts => "error",
         _ => level,
     };
-    // lapin logs several errors for each failure that Sendoff already reports.
+    // lapin logs several errors for each failure that Sendoff already reports. The NATS connector
+    // says that it has given up, although Sendoff connects again.
     let filter = EnvFilter::new(format!(
         "{drivers},sendoff={level},sendoff_core={level},sendoff_stores={level},\
-         sendoff_brokers={level},sendoff_script={level},script={scripts},lapin=off"
+         sendoff_brokers={level},sendoff_script={level},script={scripts},lapin=off,\
+         async_nats::connector=off"
     ));
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)

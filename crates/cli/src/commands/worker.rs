@@ -90,7 +90,9 @@ async fn serve(
     let mut targets = Vec::new();
     for subscription in &start.subscribers {
         let mut subscriber = application.subscriber(subscription)?;
-        if let Some(broker) = subscription.broker.as_ref().filter(|_| !start.is_for_test()) {
+        if let Some(broker) = &subscription.broker
+            && !start.is_for_test()
+        {
             subscriber = subscriber.broker(broker.subscribe(&subscription.name, &options).await?);
         }
         builder = builder.subscribe(subscriber);
