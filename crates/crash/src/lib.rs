@@ -26,6 +26,7 @@ pub mod relay;
 pub mod relays;
 pub mod round;
 pub mod run;
+mod subscription;
 pub mod watched;
 pub mod workers;
 pub mod writers;

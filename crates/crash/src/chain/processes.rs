@@ -5,23 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use sendoff::backend::Options;
 use sendoff::consumer::{
     ConsumerCounters, ConsumerSettings, Delivery, Handled, HandlerError, Outstanding, Receipt,
     Step, StepError, Subscription,
 };
 use sendoff::inbox::ConsumerName;
-use sendoff::nats::SubscriptionOptions;
 use sendoff::postgres::{PostgresOptions, PostgresStore};
 use sendoff::relay::{Backoff, RelaySettings};
-use sendoff::{Consumer, Error, ErrorKind, Message, Outbox, Relay, Result, Target, target_drivers};
+use sendoff::{Consumer, Error, ErrorKind, Message, Outbox, Relay, Result, Target};
 use tokio_postgres::NoTls;
 
 use super::Broken;
 use crate::failed;
 use crate::process::stopped;
+use crate::subscription::subscribe;
 
-const ACK_WAIT: Duration = Duration::from_millis(1_200);
 const LEASE: Duration = Duration::from_millis(900);
 
 /// Arguments of a relay in the chain.
@@ -110,14 +108,6 @@ pub async fn consumer(arguments: ChainConsumer) -> io::Result<ConsumerCounters> 
     let consumer = consumer.map_err(|error| failed("building the consumer", error))?;
     let tally = consumer.run(stopped()?).await;
     tally.map_err(|error| failed("consuming", error))
-}
-
-async fn subscribe(url: &str, name: &ConsumerName) -> Result<Arc<dyn Subscription>> {
-    let nats = SubscriptionOptions { ack_wait: ACK_WAIT, ..SubscriptionOptions::default() };
-    let driver = target_drivers().driver(url)?;
-    let subscriber =
-        driver.subscriber().ok_or_else(|| Error::invalid("subscribing", "not a broker"))?;
-    subscriber.subscribe(url, name, &Options::default().with_extension(nats)).await
 }
 
 /// Parses a transfer's payer, payee and amount.

@@ -196,6 +196,17 @@ impl Environment {
         )))
     }
 
+    /// The ids for which a subscriber has had more than one delivery.
+    pub(crate) fn stored_twice(&self) -> io::Result<Vec<String>> {
+        let is_postgres = self.store_url().starts_with("postgres");
+        let outcomes =
+            if is_postgres { "sendoff.outbox_outcome" } else { "sendoff_outbox_outcome" };
+
+        let query =
+            format!("SELECT id FROM {outcomes} GROUP BY subscriber, id HAVING count(*) > 1");
+        self.block_on(self.store.texts(&query))
+    }
+
     /// The database server.
     ///
     /// # Errors

@@ -7,13 +7,15 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use sendoff::backend::Options;
 use sendoff::consumer::{HandlerError, Step};
+use sendoff::inbox::ConsumerName;
 use sendoff::postgres::{PostgresOptions, PostgresStore};
-use sendoff::relay::{Backoff, RelayCounters, RelaySettings};
+use sendoff::relay::{Backoff, RelayCounters, RelaySettings, Routes};
 use sendoff::worker::Subscriber;
-use sendoff::{Worker, mysql, sqlite, store_drivers};
+use sendoff::{Target, Worker, mysql, sqlite, store_drivers};
 
 use crate::failed;
 use crate::process::stopped;
+use crate::subscription::subscribe;
 
 pub(super) const LEASE: Duration = Duration::from_secs(1);
 
@@ -22,6 +24,9 @@ pub(super) const LEASE: Duration = Duration::from_secs(1);
 pub struct WorkerArguments {
     store: String,
     subscribers: Vec<String>,
+    /// The worker publishes to this broker, and its subscribers read from there.
+    #[arg(long)]
+    broker: Option<String>,
 }
 
 /// Runs a worker until SIGTERM, or until the harness exits.
@@ -29,13 +34,16 @@ pub struct WorkerArguments {
 /// # Errors
 /// If the worker cannot be set up.
 pub async fn work(arguments: WorkerArguments) -> io::Result<RelayCounters> {
-    Ok(build(&arguments.store, &arguments.subscribers)
-        .map_err(|error| failed("building a worker", error))?
-        .run(stopped()?)
-        .await)
+    let worker = build(&arguments.store, &arguments.subscribers, arguments.broker.as_deref()).await;
+    let worker = worker.map_err(|error| failed("building a worker", error))?;
+    Ok(worker.run(stopped()?).await)
 }
 
-pub(super) fn build(url: &str, subscribers: &[String]) -> sendoff::Result<Worker> {
+pub(super) async fn build(
+    url: &str,
+    subscribers: &[String],
+    broker: Option<&str>,
+) -> sendoff::Result<Worker> {
     let backoff = Backoff { first: Duration::from_millis(20), max: Duration::from_millis(200) };
     let settings = RelaySettings {
         lease: LEASE,
@@ -44,11 +52,19 @@ pub(super) fn build(url: &str, subscribers: &[String]) -> sendoff::Result<Worker
         ..RelaySettings::default()
     };
     let mut worker = Worker::builder(&store_drivers().open(url, &Options::default())?)?;
-    for name in subscribers {
-        worker = worker.subscribe(
-            subscriber(url, name)?.backoff_first(backoff.first).backoff_max(backoff.max),
-        );
+    if let Some(broker) = broker {
+        worker = worker.routes(Routes::single(Target::parse(broker)?));
     }
+
+    for name in subscribers {
+        let mut subscriber = subscriber(url, name)?;
+        if let Some(broker) = broker {
+            subscriber =
+                subscriber.broker(subscribe(broker, &ConsumerName::new(name.as_str())?).await?);
+        }
+        worker = worker.subscribe(subscriber.backoff_first(backoff.first).backoff_max(backoff.max));
+    }
+
     worker.settings(settings).concurrency(if url.starts_with("sqlite:") { 1 } else { 4 }).build()
 }
 
