@@ -72,9 +72,9 @@ pub(crate) struct Global {
 /// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run a demo shop with SQLite and a relay; needs no server
+    /// Run a demo shop with a relay, handlers, a schedule and a batch; needs no server
     Up(UpArguments),
-    /// Check that the demo lost and reordered nothing
+    /// Check that the demo lost and reordered nothing, and billed each order once
     Verify(VerifyArguments),
     /// Create or upgrade a store's schema
     Migrate(MigrateArguments),

@@ -94,7 +94,7 @@ def break_a_subscriber(page: Page, root: str) -> None:
     expect(page.locator("#health .good")).to_be_visible()
     page.get_by_label("Find a message").fill("a")
     click(page, "Search")
-    expect(page.locator("#outcomes .good")).to_have_count(2)
+    expect(page.locator("#outcomes .good")).to_have_count(3)
     page.get_by_role("link", name=orders[0]).first.click()
     page.get_by_role("row", name="email").get_by_role("link", name="Run again").click()
     click(page, "Run the handler again")
@@ -128,6 +128,8 @@ def demo(page: Page) -> None:
         expect(page.locator("#health .good")).to_be_visible()
         until(lambda: order in Path("demo/delivered.jsonl").read_text())
         click(page, "Start a batch")
+        shows(page, "#barrier", "50 of 50 resolved")
+        click(page, "Overview", "Wait for a partner")
         shows(page, "#barrier", "of 1,000 resolved")
     expect(page.locator("#offline")).to_be_visible()
 

@@ -64,6 +64,10 @@ fn killed_in_the_middle_and_started_again_it_loses_nothing() {
         assert!(committed >= 100);
     }
     let up = Up::start(&folder, &["--port", "0", "--rate", "0"]);
+    until("all is billed, and the batch has reported", || {
+        let handlers = &verify(&folder)["handlers"];
+        handlers["billed"] == committed && handlers["imports"] == 1
+    });
     let last = up.stop();
     assert_eq!(last["event"], "stopped");
     assert_eq!(last["figures"]["pending"], 0, "{last}");

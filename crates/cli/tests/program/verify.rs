@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::program::folder::Folder;
+use crate::program::folder::{Folder, until};
 use crate::program::http::request;
 use crate::program::up::Up;
 
@@ -51,6 +51,69 @@ fn every_kind_of_violation_is_detected() {
     let output = folder.run(&["verify"]);
     assert_eq!(output.code, 7);
     assert!(output.out.contains("BROKEN"), "{output:?}");
+}
+
+fn database(folder: &Folder) -> rusqlite::Connection {
+    rusqlite::Connection::open(folder.path("sendoff-data/shop.db")).unwrap()
+}
+
+fn handlers(folder: &Folder) -> Value {
+    folder.run(&["verify", "--json"]).ok().json()["handlers"].clone()
+}
+
+#[test]
+fn a_write_that_was_not_applied_once_is_detected() {
+    let folder = Folder::new();
+    let up = Up::start(&folder, &["--port", "0", "--rate", "0"]);
+    let database = database(&folder);
+    let select = |query: &str| database.query_row(query, [], |row| row.get::<_, String>(0)).ok();
+    let reported = || select("SELECT group_concat(prices) FROM import_reports");
+
+    request(up.port(), "POST", "/orders", b"");
+    let import = request(up.port(), "POST", "/imports", b"").1;
+    until("one row has failed", || reported().as_deref() == Some("49"));
+
+    let id = import["id"].as_str().unwrap();
+    folder.run(&["barrier", "retry", id, "--store", "sqlite:sendoff-data/shop.db"]).ok();
+    until("the retry has succeeded", || reported().as_deref() == Some("49,50"));
+    until("a tick has run", || select("SELECT tick FROM sales_reports").is_some());
+    until("all is handled", || select("SELECT id FROM sendoff_outbox_delivery").is_none());
+    up.stop();
+
+    let repeat = "INSERT INTO {table} SELECT * FROM {table} LIMIT 1";
+    for (violation, table, damage) in [
+        ("not_billed", "invoices", "DELETE FROM {table}"),
+        ("billed_twice", "invoices", repeat),
+        ("billed_wrongly", "invoices", "INSERT INTO {table} VALUES ('rolled back', 1)"),
+        ("ticked_twice", "sales_reports", repeat),
+        ("imported_twice", "prices", repeat),
+        ("not_reported", "import_reports", "DELETE FROM {table} WHERE epoch = 2"),
+        ("reported_twice", "import_reports", repeat),
+    ] {
+        let run = |sql: &str| database.execute_batch(&sql.replace("{table}", table)).unwrap();
+        assert_eq!(handlers(&folder)[violation], 0);
+        run("CREATE TABLE intact AS SELECT * FROM {table}");
+        run(damage);
+
+        let output = folder.run(&["verify", "--json"]);
+        assert_eq!(output.code, 7, "{violation}");
+        assert_eq!(output.json()["handlers"][violation], 1, "{violation}");
+        run("DROP TABLE {table}; ALTER TABLE intact RENAME TO {table}");
+    }
+}
+
+#[test]
+fn orders_from_before_billing_need_no_invoice() {
+    let (folder, _) = with_four_orders();
+    let forget_billing =
+        "DROP TABLE invoices; DROP TABLE billing_start; DELETE FROM sendoff_outbox_delivery";
+    database(&folder).execute_batch(forget_billing).unwrap();
+    assert_eq!(handlers(&folder), serde_json::json!({}));
+
+    let up = Up::start(&folder, &["--port", "0", "--rate", "0"]);
+    request(up.port(), "POST", "/orders", b"");
+    until("the new order is billed", || handlers(&folder)["billed"] == 1);
+    up.stop();
 }
 
 #[test]

@@ -5,14 +5,14 @@
 use std::time::Duration;
 
 use rusqlite::Transaction;
-use sendoff::barrier::{Barriers, Failed, MemberName, OnDeadline, Probe};
+use sendoff::barrier::{Barriers, MemberName, OnDeadline, Probe};
 use sendoff::server::Signer;
 use sendoff::{Error, Message, Outbox, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::sql;
-use crate::demo::sqlite::failed;
+use crate::demo::sqlite::{failed, refused};
 use crate::secret;
 
 /// The source of document messages.
@@ -112,8 +112,10 @@ pub(super) fn send(
         .probe(Probe::Sql(sql::probe(&batch.id)))
         .build()
         .map_err(|refusal| Error::invalid(OPERATION, refusal.to_string()))?;
-    barriers.create_blocking(transaction, &plan).map_err(refused)?;
-    let status = barriers.status_blocking(transaction, &batch.id).map_err(refused)?;
+    barriers.create_blocking(transaction, &plan).map_err(|error| refused(OPERATION, error))?;
+    let status = barriers
+        .status_blocking(transaction, &batch.id)
+        .map_err(|error| refused(OPERATION, error))?;
     let Some(status) = status else {
         return Err(Error::invalid(OPERATION, "its barrier was not found"));
     };
@@ -142,13 +144,6 @@ pub(super) fn send(
         .execute(sql::INSERT_BATCH, (&batch.id, documents))
         .map_err(|error| failed(OPERATION, error))?;
     Ok(batch)
-}
-
-fn refused(error: Failed<rusqlite::Error>) -> Error {
-    match error {
-        Failed::Refused(refusal) => Error::invalid(OPERATION, refusal.to_string()),
-        Failed::Driver(error) => failed(OPERATION, error),
-    }
 }
 
 #[cfg(test)]

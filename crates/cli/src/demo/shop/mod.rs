@@ -2,6 +2,8 @@
 //! message in one transaction.
 
 mod batch;
+pub(crate) mod billing;
+pub(crate) mod import;
 mod order;
 mod reader;
 mod sql;

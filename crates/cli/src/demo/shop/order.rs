@@ -79,7 +79,7 @@ fn refuse(why: String) -> Error {
 }
 
 /// An order as it was recorded.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Order {
     /// Its position in commit order.
     pub(crate) number: i64,

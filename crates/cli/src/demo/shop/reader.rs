@@ -78,6 +78,27 @@ impl StateReader {
         Ok(batches)
     }
 
+    /// Counts the rows of each query in one snapshot. `None` for the data of a demo without billing.
+    pub(crate) fn count_rows<'q>(
+        &mut self,
+        queries: impl Iterator<Item = &'q str>,
+    ) -> Result<Option<Vec<u64>>> {
+        let failed = |error| failed("reading what the handlers wrote", error);
+        let transaction = self.0.transaction().map_err(failed)?;
+        if !transaction.table_exists(None, "invoices").map_err(failed)? {
+            return Ok(None);
+        }
+
+        let mut counts = Vec::new();
+        for query in queries {
+            let select = format!("SELECT count(*) FROM ({query})");
+            let count: i64 =
+                transaction.query_row(&select, [], |row| row.get(0)).map_err(failed)?;
+            counts.push(count.unsigned_abs());
+        }
+        Ok(Some(counts))
+    }
+
     /// Passes the orders that committed after order `number` to `each`.
     pub(crate) fn orders_after(&self, number: i64, each: impl FnMut(Order)) -> Result<()> {
         read_after(&self.0, number, each).map_err(|error| failed(OPERATION, error))

@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::batch::{Batch, Document, NewBatch};
 use super::order::{NewOrder, Order};
-use super::{SOURCE, batch, sql};
+use super::{SOURCE, batch, billing, import, sql};
 use crate::demo::sqlite::failed;
 
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,6 +30,7 @@ pub(crate) enum OrderOutcome {
 enum Request {
     Place(NewOrder, oneshot::Sender<Result<OrderOutcome>>),
     Send(NewBatch, Signer, oneshot::Sender<Result<Batch>>),
+    Import(oneshot::Sender<Result<String>>),
     Save(Document, oneshot::Sender<Result<()>>),
     Find(String, oneshot::Sender<Result<Option<Order>>>),
     Count(oneshot::Sender<Result<u64>>),
@@ -44,9 +45,10 @@ impl Shop {
     /// after each commit.
     pub(crate) fn open(path: &Path, wake: Wake) -> Result<(Self, JoinHandle<()>)> {
         let connection = connect(path)?;
+        let tables =
+            [sql::CREATE_ORDERS, sql::CREATE_BATCHES, billing::TABLES, import::TABLES].join(";");
         connection
-            .execute_batch(sql::CREATE_ORDERS)
-            .and_then(|()| connection.execute_batch(sql::CREATE_BATCHES))
+            .execute_batch(&format!("BEGIN IMMEDIATE; {tables}; COMMIT"))
             .map_err(|error| failed("creating the shop's tables", error))?;
         let (ask, asked) = mpsc::channel(QUEUE_MAX);
         let mut writer = Writer { connection, outbox: Outbox::new(SOURCE), wake };
@@ -74,6 +76,11 @@ impl Shop {
     /// If the batch is invalid or the database fails. Nothing is sent.
     pub(crate) async fn send_batch(&self, batch: NewBatch, signer: Signer) -> Result<Batch> {
         self.ask(|answer| Request::Send(batch, signer, answer)).await
+    }
+
+    /// Starts the import of a price list, and returns its batch's id.
+    pub(crate) async fn start_import(&self) -> Result<String> {
+        self.ask(Request::Import).await
     }
 
     /// Stores a reply that the partner never sends, for the probe to find.
@@ -117,6 +124,7 @@ impl Writer {
                 Request::Send(batch, signer, answer) => {
                     drop(answer.send(self.send_batch(batch, &signer)));
                 }
+                Request::Import(answer) => drop(answer.send(self.start_import())),
                 Request::Save(document, answer) => drop(answer.send(self.save(&document))),
                 Request::Find(id, answer) => drop(answer.send(self.find(&id))),
                 Request::Count(answer) => drop(answer.send(self.count())),
@@ -168,6 +176,18 @@ impl Writer {
         let batch = batch::send(&transaction, signer, asked)?;
         self.wake.commit_blocking(transaction).map_err(failed)?;
         Ok(batch)
+    }
+
+    fn start_import(&mut self) -> Result<String> {
+        let failed = |error| failed(import::OPERATION, error);
+        let transaction = self
+            .connection
+            .transaction_with_behavior(TransactionBehavior::Immediate)
+            .map_err(failed)?;
+
+        let id = import::start(&transaction)?;
+        self.wake.commit_blocking(transaction).map_err(failed)?;
+        Ok(id)
     }
 
     fn save(&self, document: &Document) -> Result<()> {

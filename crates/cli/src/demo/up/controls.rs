@@ -123,7 +123,13 @@ impl DemoControls for Controls {
             true => ("repair", "Repair the mailer"),
             false => ("break", "Break the mailer"),
         };
-        vec![mailer, outage, ("bad", "Send a bad message"), ("batch", "Start a batch")]
+        vec![
+            mailer,
+            outage,
+            ("bad", "Send a bad message"),
+            ("import", "Start a batch"),
+            ("batch", "Wait for a partner"),
+        ]
     }
 
     async fn press(&self, name: &str) -> Result<Option<String>> {
@@ -131,6 +137,7 @@ impl DemoControls for Controls {
             "up" | "down" => self.target.set_down(name == "down"),
             "break" | "repair" => self.is_mailer_broken.store(name == "break", Ordering::Relaxed),
             "bad" => self.send_bad_message().await?,
+            "import" => return self.metrics.start_import().await.map(Some),
             "batch" => return Ok(Some(self.metrics.send_batch(NewBatch::default()).await?.id)),
             _ => return Err(Error::invalid("running the demo", "there is no such button")),
         }

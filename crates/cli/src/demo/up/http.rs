@@ -33,6 +33,7 @@ pub(super) fn routes(metrics: Arc<Metrics>, urls: Value) -> Router {
         .route("/status", get(status))
         .route("/orders", post(place))
         .route("/orders/{id}", get(find))
+        .route("/imports", post(start_import))
         .route("/batches", post(send_batch))
         .route("/batches/{id}", get(batch))
         .method_not_allowed_fallback(wrong_method)
@@ -128,6 +129,12 @@ fn read<T: DeserializeOwned + Default>(
         let why = format!("the body is not {what}: {error}; example: {example}");
         Refusal::new(StatusCode::BAD_REQUEST, "invalid", why)
     })
+}
+
+async fn start_import(State(app): State<App>) -> Result<Response, Refusal> {
+    let id = app.metrics.start_import().await?;
+    let place = format!("/batches/{id}");
+    Ok((StatusCode::CREATED, [("location", place)], Json(json!({ "id": id }))).into_response())
 }
 
 /// Commits a batch of documents for the partner.

@@ -107,6 +107,10 @@ impl Metrics {
         self.shop.send_batch(batch, self.signer.clone()).await
     }
 
+    pub(super) async fn start_import(&self) -> Result<String> {
+        self.shop.start_import().await
+    }
+
     /// Returns the status of a batch's barrier.
     pub(super) async fn batch(&self, id: &str) -> Result<Option<Status>> {
         self.store.barrier_status(&BarrierId::new(id)?).await

@@ -1,7 +1,7 @@
 //! `sendoff up`: the whole demo in one process that needs no server.
 //!
 //! Orders come from HTTP and a load generator. [`crate::demo::shop`] commits each with its message,
-//! and a relay delivers the messages to a file and to two subscribers.
+//! and a relay delivers the messages to a file and to the [`subscribers`].
 
 mod barriers;
 mod controls;
@@ -78,7 +78,13 @@ pub(crate) async fn run(
     let bounds = crate::http::Bounds::of(configuration)?;
     let tenants = Tenants::default();
     let controls = Controls::new(&publisher, &backend, &metrics);
-    let worker = subscribers::register(&backend, controls.is_mailer_broken.clone()).await?;
+    let worker =
+        subscribers::register(&backend, &folder.database(), controls.is_mailer_broken.clone())
+            .await?;
+    if arguments.rate > 0 && shop.count().await? == 0 {
+        shop.start_import().await?;
+    }
+
     let admin = console(configuration, &backend, controls, tenants.clone())?;
     let admin = admin.operator_token(TOKEN_NAME, &secrets.token);
     let login = admin.login_path(TOKEN_NAME).unwrap_or_default();
@@ -208,6 +214,7 @@ impl Endpoint<'_> {
             "status": format!("{url}/status"),
             "place_an_order": format!("{url}/orders"),
             "one_order": format!("{url}/orders/ID"),
+            "start_an_import": format!("{url}/imports"),
             "send_a_batch": format!("{url}/batches"),
             "one_batch": format!("{url}/batches/ID"),
             "barriers": format!("{url}/v1/barriers"),
@@ -257,7 +264,8 @@ impl Endpoint<'_> {
              scripts  {data}/host/scripts (Luau; a simulated partner replies in host/buckets)\n\
              load     {load}\n\
              try      curl -d '{{\"customer\":\"you\",\"item\":\"tea\",\"quantity\":2}}' {url}/orders\n\
-             batch    curl -d '{{\"documents\":1000}}' {url}/batches\n\
+             batch    curl -X POST {url}/imports (one row fails on purpose)\n\
+             partner  curl -d '{{\"documents\":1000}}' {url}/batches\n\
              check    kill -9 {pid}, restart, then run: sendoff verify{}\n\
              stop     Ctrl-C\n",
             self.data_flag()

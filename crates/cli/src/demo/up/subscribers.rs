@@ -1,5 +1,6 @@
-//! The demo's two subscribers. Each calls a simulated service, and the mailer can be broken.
+//! The demo's worker. Two subscribers call simulated services, and the others write to the shop's database.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -7,15 +8,53 @@ use std::time::Duration;
 use sendoff::backend::Store;
 use sendoff::consumer::HandlerError;
 use sendoff::relay::Readiness;
+use sendoff::schedule::Schedule;
+use sendoff::sqlite::steps_by_rusqlite;
 use sendoff::worker::{Delivery, Subscriber};
 use sendoff::{Result, Worker};
 use tokio::time::sleep;
 
-use crate::demo::shop::TOPIC;
+use crate::demo::shop::{TOPIC, billing, import};
 use crate::stop::Stop;
 
-/// Registers them, and returns their worker.
-pub(super) async fn register(store: &Store, is_broken: Arc<AtomicBool>) -> Result<Worker> {
+const REPORT_EVERY: Duration = Duration::from_secs(5);
+
+/// Registers the subscribers, and returns their worker.
+pub(super) async fn register(
+    store: &Store,
+    database: &Path,
+    is_mailer_broken: Arc<AtomicBool>,
+) -> Result<Worker> {
+    // The console shows the failures, which would flood the terminal.
+    let mut builder = Worker::builder(store)?.concurrency(1).report(|_| {});
+    for subscriber in writers(database)?.into_iter().chain(callers(is_mailer_broken)?) {
+        builder = builder.subscribe(subscriber);
+    }
+
+    let worker = builder.build()?;
+    worker.register().await?;
+    Ok(worker)
+}
+
+fn writers(database: &Path) -> Result<[Subscriber; 4]> {
+    let schedule = Schedule::every(REPORT_EVERY)?;
+    Ok([
+        Subscriber::new("billing", [TOPIC], steps_by_rusqlite(database, billing::bill))?,
+        Subscriber::scheduled(
+            "sales-report",
+            schedule,
+            steps_by_rusqlite(database, billing::report_sales),
+        )?,
+        Subscriber::new("import", [import::ROW], steps_by_rusqlite(database, import::save_row))?,
+        Subscriber::new(
+            "import-report",
+            [import::FINISHED],
+            steps_by_rusqlite(database, import::report),
+        )?,
+    ])
+}
+
+fn callers(is_broken: Arc<AtomicBool>) -> Result<[Subscriber; 2]> {
     let email = move |delivery: Delivery, _| {
         let is_broken = is_broken.load(Ordering::Relaxed);
         async move {
@@ -33,11 +72,7 @@ pub(super) async fn register(store: &Store, is_broken: Arc<AtomicBool>) -> Resul
         .concurrency(12)
         .backoff_max(Duration::from_secs(5));
     let shipping = Subscriber::without_transaction("shipping", [TOPIC], shipping)?;
-    // The console shows the failures, which would flood the terminal.
-    let worker =
-        Worker::builder(store)?.subscribe(email).subscribe(shipping).report(|_| {}).build()?;
-    worker.register().await?;
-    Ok(worker)
+    Ok([email, shipping])
 }
 
 pub(super) async fn run(worker: Worker, relay: Readiness, stop: Stop) {

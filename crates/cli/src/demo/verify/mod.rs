@@ -6,6 +6,7 @@
 
 mod batches;
 mod delivered;
+mod handlers;
 mod orders;
 mod scripts;
 
@@ -18,6 +19,7 @@ use crate::exit::{CommandResult, Exit};
 use crate::output::{Format, grouped};
 
 use batches::{Batches, Continuations};
+use handlers::HandlerCheck;
 use orders::{Verification, Verifier};
 use scripts::ScriptCheck;
 
@@ -27,6 +29,7 @@ struct Answer<'a> {
     ok: bool,
     #[serde(flatten)]
     verdict: &'a Verification,
+    handlers: &'a HandlerCheck,
     batches: &'a Batches,
     scripts: &'a ScriptCheck,
 }
@@ -50,19 +53,23 @@ pub(crate) fn run(arguments: &VerifyArguments, format: Format) -> CommandResult 
         Some(mut reader) => ScriptCheck::check(&reader.batches()?),
         None => ScriptCheck::default(),
     };
-    let ok = report.is_ok() && batches.is_ok() && scripted.is_ok();
+    let handlers = HandlerCheck::read(&mut reader)?;
+
+    let ok = report.is_ok() && handlers.is_ok() && batches.is_ok() && scripted.is_ok();
     let answer = Answer {
         data: folder.path().display().to_string(),
         ok,
         verdict: &report,
+        handlers: &handlers,
         batches: &batches,
         scripts: &scripted,
     };
-    format.answer(&answer, &text(ok, &report, &batches, &scripted))?;
+    format.answer(&answer, &text(&answer))?;
     Ok(if ok { Exit::Done } else { Exit::Broken })
 }
 
-fn text(ok: bool, report: &Verification, batches: &Batches, scripted: &ScriptCheck) -> String {
+fn text(answer: &Answer<'_>) -> String {
+    let Answer { ok, verdict: report, handlers, batches, scripts: scripted, .. } = *answer;
     let mut text = String::new();
     let mut row = |name: &str, count: u64, remark: &str| {
         let gap = if remark.is_empty() { "" } else { "  " };
@@ -87,6 +94,10 @@ fn text(ok: bool, report: &Verification, batches: &Batches, scripted: &ScriptChe
         report.duplicates,
         "delivered again with the same id (expected after a crash)",
     );
+    for (name, count, remark) in handlers.rows() {
+        row(name, count, remark);
+    }
+
     if report.torn_bytes > 0 {
         text.push_str(&format!(
             "the file ends in a partial line ({} bytes) left by a crash; the relay removes it on restart\n",
@@ -103,6 +114,9 @@ fn text(ok: bool, report: &Verification, batches: &Batches, scripted: &ScriptChe
     } else {
         "BROKEN: see above\n"
     });
+    if ok && handlers.has_run() {
+        text.push_str("OK: every order was billed once, and every finished barrier continued once, unless it is still waiting\n");
+    }
     text
 }
 
@@ -112,7 +126,7 @@ fn batches_text(batches: &Batches) -> String {
         return String::new();
     }
     [
-        ("batches", batches.sent, "document batches, each with a barrier"),
+        ("barriers", batches.sent, "sets of documents that the partner acknowledges"),
         ("continued", batches.continued, "finished, continuation delivered"),
         ("continuing", batches.continuing, "finished, continuation still in the outbox"),
         ("open", batches.open, "waiting for acknowledgements"),
