@@ -3,6 +3,7 @@ package tests
 import (
 	"context"
 	"errors"
+	"net/http"
 	"net/http/httptest"
 	"os/exec"
 	"testing"
@@ -60,8 +61,8 @@ func cancels[Tx any](a *app[Tx]) {
 func TestAWebhookAppliesTheRelaysMessagesOnce(t *testing.T) { on(t, mainDrivers, webhook, webhook) }
 
 func webhook[Tx any](a *app[Tx]) {
-	failures := []error{errors.New("failure"), sendoff.RetryAfter(0)}
-	server := httptest.NewServer(a.client.Webhook("test", must(sendoff.NewVerifier(vectors.Secret)), func(_ context.Context, tx Tx, d *sendoff.Delivery) error {
+	failures := []error{errors.New("failure"), sendoff.RetryAfter(0), sendoff.Pause(0)}
+	endpoint := a.client.Webhook("test", must(sendoff.NewVerifier(vectors.Secret)), func(_ context.Context, tx Tx, d *sendoff.Delivery) error {
 		var name string
 		if err := d.Decode(&name); err != nil && d.ID == "panics" {
 			panic(err)
@@ -73,6 +74,16 @@ func webhook[Tx any](a *app[Tx]) {
 			err, failures = failures[0], failures[1:]
 		}
 		return err
+	})
+	postponed := make(chan int, 2)
+	server := httptest.NewServer(http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {
+		recorded := httptest.NewRecorder()
+		endpoint.ServeHTTP(recorded, request)
+		if seconds := recorded.Header().Get("Retry-After"); seconds != "" {
+			response.Header().Set("Retry-After", seconds)
+			postponed <- recorded.Code
+		}
+		response.WriteHeader(recorded.Code)
 	}))
 	defer server.Close()
 	equal(a.T, must(server.Client().Post(server.URL, "", nil)).StatusCode, 401)
@@ -85,6 +96,8 @@ func webhook[Tx any](a *app[Tx]) {
 	contains(a.T, relay.Run(), "exit status 3") // It has quarantined a message.
 	equal(a.T, a.effects(), []string{"é.1"})
 	equal(a.T, a.outbox(), []string{"bad", "panics"})
+	equal(a.T, len(postponed), 2)
+	equal(a.T, []int{<-postponed, <-postponed}, []int{425, 429})
 }
 
 func TestASingleConnectionSendsAndHandles(t *testing.T) {
