@@ -25,7 +25,7 @@ export interface Side {
 
 type Open = (pool: pg.Pool, url: string) => Promise<Side>;
 
-const TRANSACTIONS = 8;
+export const TRANSACTIONS = 8;
 export const CALLS = 100;
 
 export async function transaction(pool: pg.Pool, work: (tx: pg.PoolClient) => unknown): Promise<void> {
