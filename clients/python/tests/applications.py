@@ -57,12 +57,13 @@ class Application:
             with suppress(Exception):
                 self.execute("DELETE FROM effects WHERE n < 0")
 
-    def _own(self, make, size, close="close"):
+    def _own(self, make, size, *closing_methods):
         async def on_loop():
             return await resolve(make())
 
         async def end():
-            await resolve(getattr(pool, close)())
+            for name in closing_methods or ["close"]:
+                await resolve(getattr(pool, name)())
 
         pool, self.pool_size = self.run(on_loop()), size
         self.stack.callback(lambda: self.run(end()))
@@ -89,7 +90,9 @@ class Application:
             case "asyncpg":
                 return self._own(lambda: module.create_pool(url), 10).acquire
             case "aiomysql":
-                return self._own(lambda: module.create_pool(**address(url, "db")), 10, "clear").acquire
+                # `clear` would write to a connection that the worker's stop has cut.
+                pool = self._own(lambda: module.create_pool(**address(url, "db")), 10, "terminate", "wait_closed")
+                return pool.acquire
             case "sqlite3":
                 # The one exception: by default, no other thread may roll back at a timeout.
                 return lambda: closing(module.connect(urlsplit(url).path, check_same_thread=False))
