@@ -32,7 +32,7 @@ const KAFKA_URL = String(process.env["KAFKA_URL"]);
 const MANY_KEYS: Backlog = { topic: "many-keys", messages: 6000, keys: 1000 };
 const ONE_KEY: Backlog = { topic: "one-key", messages: 2000, keys: 1 };
 const SENT_AT_ONCE = 2000;
-/** Handling this many takes the intake to its backlog limit, and through a stop and a restart there. */
+/** This gives the worker time to fill its backlog, and to wait at that limit. */
 const HANDLED_BESIDE_LARGE_BACKLOG = 20_000;
 const SHARING_MS = 6000;
 
