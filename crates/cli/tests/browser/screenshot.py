@@ -9,7 +9,7 @@ from scenarios import ADMIN, OPERATOR, STORE, log_in, shows
 
 
 def overview(page: Page) -> None:
-    with server("up", "--port", "0", "--rate", "50") as link:
+    with server("up", "--port", "0") as link:
         page.goto(link)
         for label, wait_s in [
             ("Overview", 20),

@@ -24,6 +24,14 @@ const FIGURES: &[Figure] = &[
         query: "SELECT DISTINCT order_id FROM invoices",
     },
     Figure {
+        name: "to bill",
+        remark: "orders that are still waiting for their invoice",
+        is_violation: false,
+        query: "SELECT id FROM sendoff_outbox WHERE source = 'shop'
+                UNION SELECT id FROM sendoff_outbox_delivery WHERE subscriber = 'billing'
+                EXCEPT SELECT order_id FROM invoices",
+    },
+    Figure {
         name: "not billed",
         remark: "orders without an invoice, and no longer waiting for one",
         is_violation: true,
