@@ -1,18 +1,18 @@
 //! A thread that polls librdkafka's consumer into a small buffer. It keeps polling while handlers
 //! are stuck, so that the member stays in its group and answers rebalances.
 
+mod callbacks;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
-use rdkafka::client::OAuthToken;
-use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::base_consumer::PartitionQueue;
-use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, Rebalance};
+use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::message::BorrowedMessage;
-use rdkafka::{ClientConfig, ClientContext, Message, Timestamp, TopicPartitionList};
+use rdkafka::{ClientConfig, Message, Timestamp};
 use sendoff_core::consumer::{BrokerBacklog, DeliveryContent, Fetched};
 use sendoff_core::{Error, ErrorKind, Result};
 use tokio::sync::{Notify, SetOnce};
@@ -430,86 +430,6 @@ impl Member {
                 start::mark_started(&mut positions);
             }
             self.commit_callback(client.store_offsets(&positions), &positions);
-        }
-    }
-}
-
-impl ClientContext for Member {
-    const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
-
-    fn generate_oauth_token(
-        &self,
-        config: Option<&str>,
-    ) -> Result<OAuthToken, Box<dyn std::error::Error>> {
-        self.diagnosis.generate_oauth_token(config)
-    }
-
-    fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
-        if facility == "OFFSET" && matches!(level, RDKafkaLogLevel::Warning) {
-            tracing::warn!(text, "Kafka reset an offset; unread records may have been deleted");
-            if let Some((partition, offset)) = backlog::parse_reset(text) {
-                lock(&self.state).resets.entry(partition).or_insert(offset);
-            }
-        }
-
-        if let Some(topic) = recreation::recreated_topic(text) {
-            tracing::warn!(
-                event = "topic_recreated",
-                topic,
-                "the Kafka topic was deleted and created again; reading it from its beginning"
-            );
-            lock(&self.state).recreated.insert(topic.to_owned());
-            self.leave();
-        }
-
-        self.diagnosis.log(level, facility, text);
-    }
-
-    fn error(&self, error: KafkaError, reason: &str) {
-        if is_corruption(&error) {
-            reason.clone_into(&mut lock(&self.state).corruption);
-        }
-        self.diagnosis.error(error, reason);
-    }
-
-    fn stats_raw(&self, _: &[u8]) {}
-}
-
-impl ConsumerContext for Member {
-    fn pre_rebalance(&self, client: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
-        let is_leaving = lock(&self.state).is_leaving;
-        if let Rebalance::Assign(assigned) = rebalance
-            && self.starts_at_end
-            && !is_leaving
-            && let Err(error) = start::commit_ends(client, assigned)
-        {
-            let operation = "committing the offsets where a Kafka group starts";
-            self.fail(Error::new(ErrorKind::Unexpected, operation).detail(error.to_string()));
-        }
-
-        if let Rebalance::Revoke(revoked) = rebalance {
-            // Closing the client discards the records that it polls, so its positions pass them.
-            if !is_leaving {
-                self.store_offsets(client);
-            }
-            let mut state = lock(&self.state);
-            for partition in partitions_in(revoked) {
-                state.offsets.revoke(&partition);
-                state.stopped.remove(&partition);
-            }
-        }
-    }
-
-    fn post_rebalance(&self, client: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
-        // A partition that was revoked while paused comes back paused.
-        if let Rebalance::Assign(assigned) = rebalance {
-            drop(client.resume(assigned));
-        }
-    }
-
-    fn commit_callback(&self, result: KafkaResult<()>, _: &TopicPartitionList) {
-        if let Some(error) = result.err().filter(|error| code(error) != Code::NoOffset) {
-            tracing::debug!(%error, "failed to commit offsets; the inbox will drop the duplicates");
         }
     }
 }
