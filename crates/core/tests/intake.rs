@@ -21,6 +21,7 @@ const A_WHILE: Duration = Duration::from_secs(20);
 
 struct Fixture {
     store: Store,
+    memory: Arc<MemoryStore>,
     clock: Clock,
     broker: Arc<Broker>,
     handled: Arc<Mutex<Vec<Message>>>,
@@ -35,10 +36,10 @@ impl Fixture {
         let clock = Clock::tokio();
         let memory = Arc::new(MemoryStore::with_clock(clock.clone()));
         let store = Store::new(memory.clone()).with_deliveries(memory.deliveries());
-        let store = store.with_inbox(memory.clone()).with_pauses(memory);
+        let store = store.with_inbox(memory.clone()).with_pauses(memory.clone());
 
         store.admin().migrate().await.unwrap();
-        Self { store, clock, broker: Arc::default(), handled: Arc::default() }
+        Self { store, memory, clock, broker: Arc::default(), handled: Arc::default() }
     }
 
     fn worker(&self, topics: &[&str]) -> WorkerBuilder {
@@ -93,6 +94,29 @@ async fn a_record_is_no_command_tick_or_member() {
         fixture.handled.lock().unwrap()[0].headers().to_json(),
         r#"{"sendoff-sender-batch":"import"}"#
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_whose_write_fails_is_stored_later() {
+    let fixture = Fixture::new().await;
+    let moment = Duration::from_millis(300);
+    let outage = async {
+        sleep(A_WHILE).await;
+        // Just after this record, the reader stores the next without asking the database for room.
+        fixture.broker.send(message("orders", 1));
+        sleep(moment).await;
+
+        fixture.memory.set_schema_version(0, None);
+        fixture.broker.send(message("orders", 2));
+        sleep(moment).await;
+        assert_ne!(fixture.broker.counts(), (0, 0), "it was acknowledged");
+
+        fixture.store.admin().migrate().await.unwrap();
+        sleep(A_WHILE).await;
+    };
+
+    fixture.worker(&["orders"]).build().unwrap().run(outage).await;
+    assert_eq!(fixture.ids(), [1, 2]);
 }
 
 #[tokio::test(start_paused = true)]
