@@ -111,7 +111,7 @@ fn drain(env: &Environment, orders: usize) -> io::Result<()> {
         let mut is_drained = stats.pending + stats.held + stats.quarantined == 0;
         // The database does not know of the orders that wait at a broker.
         for name in SUBSCRIBERS {
-            is_drained &= env.handled(name)?.len() >= orders;
+            is_drained = is_drained && env.handled(name)?.len() >= orders;
         }
         if is_drained {
             break;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use rusqlite::{Connection, OptionalExtension, Row, TransactionBehavior};
+use rusqlite::{Connection, OptionalExtension, Row, Transaction, TransactionBehavior};
 use sendoff::server::Signer;
 use sendoff::{Error, ErrorKind, Outbox, Result, Wake};
 use tokio::sync::{mpsc, oneshot};
@@ -168,26 +168,28 @@ impl Writer {
     }
 
     fn send_batch(&mut self, asked: NewBatch, signer: &Signer) -> Result<Batch> {
-        let failed = |error| failed("sending a batch", error);
-        let transaction = self
-            .connection
-            .transaction_with_behavior(TransactionBehavior::Immediate)
-            .map_err(failed)?;
-        let batch = batch::send(&transaction, signer, asked)?;
-        self.wake.commit_blocking(transaction).map_err(failed)?;
-        Ok(batch)
+        self.commit("sending a batch", |transaction| batch::send(transaction, signer, asked))
     }
 
     fn start_import(&mut self) -> Result<String> {
-        let failed = |error| failed(import::OPERATION, error);
+        self.commit(import::OPERATION, import::start)
+    }
+
+    /// Runs `write` in a transaction, and wakes the relay after the commit.
+    fn commit<T>(
+        &mut self,
+        operation: &'static str,
+        write: impl FnOnce(&Transaction<'_>) -> Result<T>,
+    ) -> Result<T> {
+        let failed = |error| failed(operation, error);
         let transaction = self
             .connection
             .transaction_with_behavior(TransactionBehavior::Immediate)
             .map_err(failed)?;
 
-        let id = import::start(&transaction)?;
+        let written = write(&transaction)?;
         self.wake.commit_blocking(transaction).map_err(failed)?;
-        Ok(id)
+        Ok(written)
     }
 
     fn save(&self, document: &Document) -> Result<()> {
