@@ -264,7 +264,7 @@ impl Endpoint<'_> {
              scripts  {data}/host/scripts (Luau; a simulated partner replies in host/buckets)\n\
              load     {load}\n\
              try      curl -d '{{\"customer\":\"you\",\"item\":\"tea\",\"quantity\":2}}' {url}/orders\n\
-             batch    curl -X POST {url}/imports (one row fails on purpose)\n\
+             batch    curl -X POST {url}/imports\n\
              partner  curl -d '{{\"documents\":1000}}' {url}/batches\n\
              check    kill -9 {pid}, restart, then run: sendoff verify{}\n\
              stop     Ctrl-C\n",
