@@ -81,7 +81,8 @@ pub(crate) async fn run(
     let worker =
         subscribers::register(&backend, &folder.database(), controls.is_mailer_broken.clone())
             .await?;
-    if arguments.rate > 0 && shop.count().await? == 0 {
+    let first = metrics.read().await?;
+    if arguments.rate > 0 && first.committed == 0 {
         shop.start_import().await?;
     }
 
@@ -101,7 +102,7 @@ pub(crate) async fn run(
     let worker = tokio::spawn(subscribers::run(worker, relay.readiness(), stop.clone()));
     let relay = Running::begin(relay);
     let endpoint = Endpoint { port: listener.port, folder: &folder, rate: arguments.rate, login };
-    endpoint.announce(arguments.port, metrics.read().await?.committed, format)?;
+    endpoint.announce(arguments.port, first.committed, format)?;
     let routes = http::routes(metrics.clone(), endpoint.urls());
     let routes = with_timeout(routes, bounds.request_timeout).merge(api);
     let server = tokio::spawn(crate::http::serve(listener.socket, routes, bounds, stop.clone()));
@@ -124,7 +125,7 @@ pub(crate) async fn run(
     // The thread exits when its last handle is dropped. A hung handler must not block shutdown.
     let _ =
         tokio::time::timeout(patience, tokio::task::spawn_blocking(move || writer.join())).await;
-    endpoint.print_summary(&last, &counters, format)?;
+    endpoint.print_summary(&first, &last, &counters, format)?;
     Ok(if drained { Exit::Done } else { Exit::GaveUp })
 }
 
@@ -290,6 +291,7 @@ impl Endpoint<'_> {
 
     fn print_summary(
         &self,
+        first: &Snapshot,
         last: &Snapshot,
         counters: &RelayCounters,
         format: Format,
@@ -298,7 +300,8 @@ impl Endpoint<'_> {
             0 => String::new(),
             count => format!(", {} paused (`sendoff pauses`)", grouped(count)),
         };
-        let delivered = format!("delivered ({} in this run)", grouped(counters.settled));
+        let delivered =
+            format!("delivered ({} in this run)", grouped(last.delivered - first.delivered));
         let more = more_counts(&[
             (last.rolled_back_now, "rolled back on purpose"),
             (last.delivered, &delivered),
