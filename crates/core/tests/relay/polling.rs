@@ -24,11 +24,16 @@ struct Silent {
     quick: bool,
     /// Calls of `look` and `tend`.
     costly_calls: AtomicU64,
+    look_delay_ms: AtomicU64,
 }
 
 impl Silent {
     fn of(fixture: &Fixture, quick: bool) -> Arc<Self> {
-        Arc::new(Self { store: fixture.store.another(), quick, costly_calls: AtomicU64::new(0) })
+        Self::around(fixture.store.another(), quick)
+    }
+
+    fn around(store: MemoryStore, quick: bool) -> Arc<Self> {
+        Arc::new(Self { store, quick, costly_calls: 0.into(), look_delay_ms: 0.into() })
     }
 }
 
@@ -44,6 +49,9 @@ impl OutboxStore for Silent {
 
     async fn look(&self, request: &FetchRequest) -> Result<FetchResult> {
         self.costly_calls.fetch_add(1, Ordering::Relaxed);
+        if let delay_ms @ 1.. = self.look_delay_ms.load(Ordering::Relaxed) {
+            sleep(Duration::from_millis(delay_ms)).await;
+        }
         self.store.look(request).await
     }
 
@@ -198,6 +206,30 @@ async fn fetches_and_settlements_are_batched_under_load_only() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn fetches_are_batched_at_a_low_rate_while_the_database_is_congested() {
+    let fixture = Fixture::new();
+    let store = Silent::of(&fixture, true);
+    let relay = Relay::builder(store.clone(), Arc::new(fixture.target.clone()));
+    let relay = relay.clock(fixture.clock.clone()).wake(fixture.wake.clone()).build().unwrap();
+    let progress = relay.progress();
+    tokio::spawn(relay.run(pending()));
+
+    let mut fetches = Vec::new();
+    for (phase, delay_ms) in [1, 6, 1].into_iter().enumerate() {
+        store.look_delay_ms.store(delay_ms, Ordering::Relaxed);
+        let before = progress.tally().looks;
+        for n in 0..1_000 {
+            fixture.send(&[message(format!("{phase}-{n}"), None)]).await;
+            sleep(Duration::from_millis(2)).await;
+        }
+        fetches.push(progress.tally().looks - before);
+    }
+
+    // Back to back, the slow fetches would number 333.
+    assert!(matches!(fetches[..], [900.., ..150, 700..]), "{fetches:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_backlog_does_not_linger_even_with_a_small_window() {
     let fixture = Fixture::new();
     let messages: Vec<_> = (0..4_000).map(|n| message(n, None)).collect();
@@ -257,7 +289,7 @@ async fn a_relay_on_a_wrapped_store_serves_the_subscribers() {
     store.migrate().await.unwrap();
     deliveries.register(&billing, Duration::MAX).await.unwrap();
     store.send_all(&[Message::builder("shop", "orders.placed").build().unwrap()]).await.unwrap();
-    let wrapped = Arc::new(Silent { store, quick: true, costly_calls: 0.into() });
+    let wrapped = Silent::around(store, true);
     Relay::builder(wrapped, Arc::new(target.clone()))
         .build()
         .unwrap()

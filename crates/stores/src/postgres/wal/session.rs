@@ -91,7 +91,7 @@ async fn read(
         load.record(changes.len(), now);
         let linger = load.linger(now);
         loop {
-            let visible = visibility.wait(&changes).await?;
+            let visible = visibility.wait(&changes, &mut load).await?;
             let later = changes.split_off(visible);
             let next = later.first().map_or(decoder.next, |change| change.position);
             if shared.queue().push(changes, next) {

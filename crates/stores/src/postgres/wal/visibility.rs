@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use sendoff_core::relay::Load;
 use sendoff_core::{ErrorKind, Result};
 use tokio::time::{Instant, sleep};
 
@@ -44,7 +45,7 @@ impl<'a> Visibility<'a> {
     }
 
     /// Waits until the first change is visible, and returns how many leading changes are.
-    pub(super) async fn wait(&mut self, changes: &[Change]) -> Result<usize> {
+    pub(super) async fn wait(&mut self, changes: &[Change], load: &mut Load) -> Result<usize> {
         let Some(first) = changes.first() else { return Ok(0) };
         let started = Instant::now();
         self.last.take_if(|(taken, _)| started - *taken > SNAPSHOT_AGE_MAX);
@@ -60,8 +61,12 @@ impl<'a> Visibility<'a> {
                 self.shared.queue().invisible = Some((first.xid, started));
                 sleep((waited / 8).min(PAUSE_MAX)).await;
             }
+
+            let asked = Instant::now();
             let snapshot = self.snapshot().await?;
-            self.last = Some((Instant::now(), snapshot));
+            let answered = Instant::now();
+            load.record_read(answered - asked, answered);
+            self.last = Some((answered, snapshot));
         }
     }
 

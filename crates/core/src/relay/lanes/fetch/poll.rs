@@ -111,6 +111,11 @@ impl Schedule {
         self.load.record(rows, started);
         // A store that wakes the relay for the rest may fill only part of the request.
         let is_behind = is_cut || rows >= bound(BATCH_ROWS).min(done.request.rows_max / 4);
+        // Empty and full fetches do other amounts of work, so their durations do not compare.
+        if rows > 0 && !is_behind {
+            self.load.record_read(done.took(), done.during.end);
+        }
+
         self.linger = if is_behind { Duration::ZERO } else { self.load.linger(started) };
         if rows > 0 || response.truncated {
             (self.gather_until, self.found_at) = (started + self.linger, Some(now));
