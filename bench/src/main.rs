@@ -5,7 +5,7 @@
 //! - [`mod@measure`]: the benchmarks.
 //! - [`contenders`]: Sendoff's design and two baselines. [`product`] runs Sendoff, [`target`]
 //!   receives the messages and [`observer`] records their confirmations.
-//! - [`writers`], [`schedule`], [`workload`]: load generation.
+//! - [`writers`], [`schedule`], [`capacity`], [`workload`]: load generation.
 //! - [`environment`]: the private servers. [`machine`]: disk speed, CPU time and memory.
 //! - [`statistics`], [`table`]: statistics and formatting. [`failure`]: the error type.
 //!
@@ -13,6 +13,7 @@
 
 mod backlog;
 mod brokers;
+mod capacity;
 mod contenders;
 mod environment;
 mod failure;

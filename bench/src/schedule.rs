@@ -17,12 +17,17 @@ use crate::writers::{Wakes, Woken, Writer, Writing};
 pub(crate) struct Schedule(Arc<[Duration]>);
 
 impl Schedule {
-    /// `per_s` evenly spaced messages per second for `time`.
-    pub(crate) fn even(per_s: u32, time: Duration) -> Self {
-        Self::with_gaps(time, || Duration::from_secs(1) / per_s)
+    /// Every message is due at once, so the writers send back to back.
+    pub(crate) fn saturated(messages: usize) -> Self {
+        Self(vec![Duration::ZERO; messages].into())
     }
 
-    /// The same rate on average, with exponentially distributed gaps that every run repeats.
+    /// Evenly spaced messages for `time`.
+    pub(crate) fn even(gap: Duration, time: Duration) -> Self {
+        Self::with_gaps(time, || gap)
+    }
+
+    /// `per_s` messages a second on average, with exponentially distributed gaps that every run repeats.
     pub(crate) fn random(per_s: u32, time: Duration) -> Self {
         let mut random = fastrand::Rng::with_seed(1);
         Self::with_gaps(time, || Duration::from_secs_f64(-(-random.f64()).ln_1p()) / per_s)
@@ -93,7 +98,7 @@ mod tests {
 
     #[test]
     fn a_schedule_spreads_messages_evenly() {
-        let schedule = Schedule::even(1_000, Duration::from_secs(2));
+        let schedule = Schedule::even(Duration::from_millis(1), Duration::from_secs(2));
         assert_eq!(schedule.messages(), 2_000);
         assert_eq!(schedule.offset(0), Duration::ZERO);
         assert_eq!(schedule.offset(1_500), Duration::from_millis(1_500));

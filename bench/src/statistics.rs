@@ -134,6 +134,16 @@ pub(crate) fn range(values: impl Iterator<Item = f64> + Clone) -> [f64; 2] {
     [values.clone().reduce(f64::min), values.reduce(f64::max)].map(Option::unwrap_or_default)
 }
 
+/// The median and, in parentheses, the range. A dash if there are no values.
+pub(crate) fn with_range(values: &[f64], show: impl Fn(f64) -> String) -> String {
+    if values.is_empty() {
+        return "-".to_owned();
+    }
+
+    let [lowest, highest] = range(values.iter().copied()).map(&show);
+    format!("{} ({lowest}–{highest})", show(median(values.to_vec())))
+}
+
 /// The nearest-rank percentile, or 0 if there are no values.
 pub(crate) fn percentile(sorted: &[f64], percent: usize) -> f64 {
     let rank = (sorted.len() * percent).div_ceil(100);

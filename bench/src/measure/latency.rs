@@ -9,8 +9,10 @@ use std::time::{Duration, Instant};
 
 use sendoff_core::relay::RelaySettings;
 use sendoff_core::{Message, Wake};
+use serde::Serialize;
 use serde_json::{Map, json};
 
+use crate::capacity;
 use crate::contenders::Contender;
 use crate::environment::Environment;
 use crate::failure::{During, Failure, Result};
@@ -18,7 +20,7 @@ use crate::measure::{Answer, Budget, log_progress};
 use crate::observer::ObservedPublisher;
 use crate::product::{self, RunningRelay, Setup};
 use crate::schedule::{self, Committed, Schedule};
-use crate::statistics::{median, percentile, ratio, to_f64};
+use crate::statistics::{median, percentile, ratio, with_range};
 use crate::table::{Table, thousands};
 use crate::writers::{self, Woken};
 
@@ -42,23 +44,30 @@ enum Hint {
 }
 
 #[derive(Debug, Clone, Copy)]
+enum Traffic {
+    /// A share of the machine's capacity, evenly spaced.
+    Busy,
+    /// [`QUIET_PER_S`].
+    Quiet,
+}
+
+#[derive(Debug, Clone, Copy)]
 struct Entry {
     name: &'static str,
     title: &'static str,
     hint: Hint,
-    per_s: u32,
+    traffic: Traffic,
 }
 
-/// The result of one run, in milliseconds.
-#[derive(Debug, Clone, Copy)]
+/// The result of one run.
+#[derive(Debug, Clone, Copy, Serialize)]
 struct Latencies {
-    p50: f64,
-    p99: f64,
-    max: f64,
+    p50_ms: f64,
+    p99_ms: f64,
+    max_ms: f64,
     /// The rate that the writers achieved.
     per_s: f64,
-    /// The share of messages that the writers started over 5 ms late.
-    late: f64,
+    is_overloaded: bool,
 }
 
 /// Runs the benchmark.
@@ -70,70 +79,81 @@ pub(crate) async fn measure(env: &Environment, budget: &Budget) -> Result<Answer
     writers::create_business(env.admin()).await?;
     let entries = entries(budget);
     let mut found: Vec<Vec<Latencies>> = vec![Vec::new(); entries.len()];
-    let repeats = budget.pick(2, 3);
-    for repeat in 0..repeats {
+    let mut capacities = Vec::new();
+    let time = |quick_ms, full_ms| WARM_UP + Duration::from_millis(budget.pick(quick_ms, full_ms));
+
+    for round in 0..budget.pick(2, 3) {
         let begun = Instant::now();
         env.sample_disk()?;
+
+        let saturated = Schedule::saturated(budget.pick(2_000, 10_000));
+        let (_, commits) = run(env, Hint::InProcess, &saturated).await?;
+        let capacity_per_s = capacity::commit_rate(&commits).round();
+        capacities.push(capacity_per_s);
+        let gap = capacity::offered_gap(capacity_per_s);
+
         for place in 0..entries.len() {
-            let index = (place + repeat) % entries.len();
+            let index = (place + round) % entries.len();
             let entry = &entries[index];
-            let one = run(env, entry, budget).await?;
-            log_progress(&format!(
-                "{} of {repeats}: {}, {}/s: p50 {} ms, p99 {} ms",
-                repeat + 1,
-                entry.title,
-                entry.per_s,
-                one.p50,
-                one.p99
-            ));
-            found[index].push(one);
+            let schedule = match entry.traffic {
+                Traffic::Busy => Schedule::even(gap, time(1_200, 8_000)),
+                Traffic::Quiet => Schedule::random(QUIET_PER_S, time(5_000, 20_000)),
+            };
+
+            let (stamps, mut commits) = run(env, entry.hint, &schedule).await?;
+            commits.retain(|commit| schedule.offset(commit.number) >= WARM_UP);
+            let latencies = stamps.latencies(&commits)?;
+            log_progress(&format!("{}: {latencies:?}", entry.name));
+            found[index].push(latencies);
         }
+
         if !budget.has_time_for(begun.elapsed()) {
             break;
         }
     }
-    Ok(answer(&entries, &found))
+    Ok(answer(&entries, &found, &capacities))
 }
 
 fn entries(budget: &Budget) -> Vec<Entry> {
     const SHORT: Hint = Hint::Poll(Duration::from_millis(5));
     let usual = Hint::Poll(RelaySettings::default().poll);
-    let entry = |name, title, hint, per_s| Entry { name, title, hint, per_s };
+    let entry = |name, title, hint, traffic| Entry { name, title, hint, traffic };
     const PROCESS: &str = "in-process wake-up";
     const NOTIFIED: &str = "notification after the commit";
     const POLL_5: &str = "none, --poll 5ms";
     const POLL_DEFAULT: &str = "none, default polling";
     let mut entries = vec![
-        entry("wake_1000", PROCESS, Hint::InProcess, 1_000),
-        entry("notification_1000", NOTIFIED, Hint::Notification, 1_000),
-        entry("poll_5ms_1000", POLL_5, SHORT, 1_000),
-        entry("poll_default_1000", POLL_DEFAULT, usual, 1_000),
-        entry("poll_5ms_20", POLL_5, SHORT, QUIET_PER_S),
-        entry("poll_default_20", POLL_DEFAULT, usual, QUIET_PER_S),
+        entry("wake_busy", PROCESS, Hint::InProcess, Traffic::Busy),
+        entry("notification_busy", NOTIFIED, Hint::Notification, Traffic::Busy),
+        entry("poll_5ms_busy", POLL_5, SHORT, Traffic::Busy),
+        entry("poll_default_busy", POLL_DEFAULT, usual, Traffic::Busy),
+        entry("poll_5ms_quiet", POLL_5, SHORT, Traffic::Quiet),
+        entry("poll_default_quiet", POLL_DEFAULT, usual, Traffic::Quiet),
     ];
     entries.retain(|entry| budget.wants(entry.name));
     entries
 }
 
-async fn run(env: &Environment, entry: &Entry, budget: &Budget) -> Result<Latencies> {
+async fn run(
+    env: &Environment,
+    hint: Hint,
+    schedule: &Schedule,
+) -> Result<(Arc<Stamps>, Vec<Committed>)> {
     env.admin()
         .batch_execute("TRUNCATE business, sendoff.outbox, sendoff.message_key; CHECKPOINT")
         .await
         .during("emptying the tables")?;
     let stream = env.fresh_stream().await?;
-    let time = |quick_ms, full_ms| WARM_UP + Duration::from_millis(budget.pick(quick_ms, full_ms));
-    let schedule = match entry.per_s {
-        QUIET_PER_S => Schedule::random(QUIET_PER_S, time(5_000, 20_000)),
-        per_s => Schedule::even(per_s, time(1_200, 8_000)),
-    };
+
     let stamps = Arc::new(Stamps::new(schedule.messages()));
     let stamping = Arc::clone(&stamps);
     let publisher = ObservedPublisher::new(product::publisher(&stream.address)?, move |message| {
         stamping.stamp(message)
     });
+
     let wake = Wake::new();
     let mut setup = Setup::default();
-    let woken = match entry.hint {
+    let woken = match hint {
         Hint::InProcess => {
             setup.wake = wake.clone();
             Woken::InProcess(wake)
@@ -144,20 +164,21 @@ async fn run(env: &Environment, entry: &Entry, budget: &Budget) -> Result<Latenc
             Woken::No
         }
     };
+
     let relay = RunningRelay::start(env, Arc::new(publisher), setup)?;
-    let committed = schedule::send_paced(env, &schedule, WRITERS, woken).await?;
+    let committed = schedule::send_paced(env, schedule, WRITERS, woken).await?;
     let messages = to_u64(schedule.messages());
     settle_all(&relay, messages).await?;
     relay.stop().await?;
+
     let arrived = env.stream_messages().await?;
     let left = Contender::Lanes.left(env.admin()).await?;
     if arrived != messages || left != 0 {
         return Err(Failure::new(format!(
-            "{}: of {messages} messages {arrived} are in the stream and {left} in the table",
-            entry.title
+            "of {messages} messages {arrived} are in the stream and {left} in the table"
         )));
     }
-    stamps.latencies(&schedule, &committed)
+    Ok((stamps, committed))
 }
 
 /// Waits up to ten seconds for all messages to be settled.
@@ -196,13 +217,9 @@ impl Stamps {
         }
     }
 
-    fn latencies(&self, schedule: &Schedule, committed: &[Committed]) -> Result<Latencies> {
+    fn latencies(&self, committed: &[Committed]) -> Result<Latencies> {
         let mut waits = Vec::with_capacity(committed.len());
-        let mut late = 0_u64;
         for commit in committed {
-            if schedule.offset(commit.number) < WARM_UP {
-                continue;
-            }
             let stamp = self.acked.get(commit.number).map(|s| s.load(Ordering::Relaxed));
             let Some(after) = stamp.filter(|after| *after > 0) else {
                 return Err(Failure::new("a settled message has no acknowledgement"));
@@ -211,68 +228,62 @@ impl Stamps {
             // The relay can finish before the commit has returned to the writer.
             let wait = acked.saturating_duration_since(commit.at);
             waits.push(wait.as_secs_f64() * 1e3);
-            late += u64::from(commit.late_by > Duration::from_millis(5));
         }
         waits.sort_by(f64::total_cmp);
-        let last = committed.iter().map(|commit| commit.at).max();
-        let first = committed.iter().map(|commit| commit.at).min();
-        let took = last.zip(first).map_or(0.0, |(last, first)| (last - first).as_secs_f64());
+
         Ok(Latencies {
-            p50: thousandth(percentile(&waits, 50)),
-            p99: thousandth(percentile(&waits, 99)),
-            max: thousandth(waits.last().copied().unwrap_or(0.0)),
-            per_s: ratio(to_f64(to_u64(committed.len())), took).round(),
-            late: ratio(to_f64(late), to_f64(to_u64(waits.len()))),
+            p50_ms: thousandth(percentile(&waits, 50)),
+            p99_ms: thousandth(percentile(&waits, 99)),
+            max_ms: thousandth(percentile(&waits, 100)),
+            per_s: capacity::commit_rate(committed).round(),
+            is_overloaded: capacity::is_overloaded(committed),
         })
     }
 }
 
-fn answer(entries: &[Entry], found: &[Vec<Latencies>]) -> Answer {
-    let mut table = Table::new(&[
-        "wake-up",
-        "messages/s",
-        "p50 ms",
-        "p99 ms",
-        "max ms",
-        "rate kept",
-        "writers late",
-        "runs",
-    ]);
-    let mut json = Map::new();
+fn answer(entries: &[Entry], found: &[Vec<Latencies>], capacities: &[f64]) -> Answer {
+    let mut table =
+        Table::new(&["wake-up", "messages/s", "p50 ms", "p99 ms", "max ms", "invalid rounds"]);
+    let mut json = Map::from_iter([("capacities_per_s".to_owned(), json!(capacities))]);
+
     for (entry, runs) in entries.iter().zip(found) {
-        let of = |f: fn(&Latencies) -> f64| thousandth(median(runs.iter().map(f).collect()));
-        let (p50, p99) = (of(|one| one.p50), of(|one| one.p99));
-        let (max, per_s, late) = (of(|one| one.max), of(|one| one.per_s), of(|one| one.late));
+        let valid = Vec::from_iter(runs.iter().filter(|run| !run.is_overloaded));
+        let values =
+            |figure: fn(&Latencies) -> f64| Vec::from_iter(valid.iter().copied().map(figure));
+        let cell = |figure| with_range(&values(figure), |ms| format!("{ms:.1}"));
         table.row(vec![
             entry.title.to_owned(),
-            thousands(f64::from(entry.per_s)),
-            p50.to_string(),
-            p99.to_string(),
-            max.to_string(),
-            thousands(per_s),
-            format!("{:.0} %", late * 100.0),
-            runs.len().to_string(),
+            with_range(&values(|run| run.per_s), thousands),
+            cell(|run| run.p50_ms),
+            cell(|run| run.p99_ms),
+            cell(|run| run.max_ms),
+            format!("{} of {}", runs.len() - valid.len(), runs.len()),
         ]);
+
+        let median_of = |figure| (!valid.is_empty()).then(|| thousandth(median(values(figure))));
+        let p50_ms = median_of(|run| run.p50_ms);
+        let p99_ms = median_of(|run| run.p99_ms);
         json.insert(
             entry.name.to_owned(),
-            json!({
-                "p50_ms": p50, "p99_ms": p99, "max_ms": max,
-                "per_s": per_s, "writers_late_share": late, "runs": runs.len(),
-            }),
+            json!({ "p50_ms": p50_ms, "p99_ms": p99_ms, "runs": runs }),
         );
     }
+
     let mut text = format!(
         "From the commit to the acknowledgement ({WRITERS} connections, open loop; one message per \
-         transaction; random gaps at {QUIET_PER_S}/s; medians of the runs' percentiles)\n\n{table}"
+         transaction; random gaps at {QUIET_PER_S}/s)\n\n{table}\n{}\nThe capacity was {} messages a second.",
+        capacity::method(),
+        with_range(capacities, thousands),
     );
-    for (per_s, figure) in [(1_000, "p50"), (QUIET_PER_S, "p99")] {
-        let of = |poll| json.get(&format!("poll_{poll}_{per_s}"))?[format!("{figure}_ms")].as_f64();
+    for (traffic, figure) in [("busy", "p50"), ("quiet", "p99")] {
+        let of =
+            |poll| json.get(&format!("poll_{poll}_{traffic}"))?[format!("{figure}_ms")].as_f64();
         if let (Some(default), Some(short)) = (of("default"), of("5ms")) {
             let times = ratio(default, short);
             text += &format!(
-                "\nAt {per_s}/s, the default's {figure} is {times} times that of --poll 5ms."
+                "\nWhen {traffic}, the default's {figure} is {times} times that of --poll 5ms."
             );
-            json.insert(format!("default_to_poll_5ms_{figure}_{per_s}"), json!(times));
+            json.insert(format!("default_to_poll_5ms_{figure}_{traffic}"), json!(times));
         }
     }
     Answer { text, json }

@@ -13,22 +13,22 @@ use tokio_postgres::{Client, Statement};
 use super::pipeline::Kind;
 use crate::environment;
 use crate::failure::{During, Failure, Result};
+use crate::schedule::Committed;
 
 const CLIENTS: u32 = 8;
 pub(super) const KEYS: u32 = 10_000;
 /// Brings a payload to about 256 bytes.
 pub(super) const NOTE_BYTES: usize = 224;
 
-/// The number of each transaction, and when its commit returned.
-type Commits = Vec<(u32, Instant)>;
+type Commits = Vec<Committed>;
 type Request = (Pace, oneshot::Sender<Result<Commits>>);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Pace {
     /// Back to back for this long.
     Saturated(Duration),
-    /// This many transactions, one per millisecond. Their keys are their numbers.
-    Steady(u32),
+    /// This many transactions, this far apart. Their keys are their numbers.
+    Steady(u32, Duration),
 }
 
 /// Connected clients. Dropping this disconnects them.
@@ -102,12 +102,14 @@ impl Writer {
     async fn run(&self, pace: Pace, start: Instant, first: u32) -> Result<Commits> {
         let (note, mut commits) = ("x".repeat(NOTE_BYTES), Vec::new());
         for number in (first..).step_by(CLIENTS as usize) {
-            let key = match pace {
-                Pace::Saturated(time) if start.elapsed() < time => fastrand::u32(..KEYS),
-                Pace::Steady(count) if number < count => {
-                    let due = start + Duration::from_millis(number.into());
+            let (key, late_by) = match pace {
+                Pace::Saturated(time) if start.elapsed() < time => {
+                    (fastrand::u32(..KEYS), Duration::ZERO)
+                }
+                Pace::Steady(count, gap) if number < count => {
+                    let due = start + gap * number;
                     tokio::time::sleep_until(due.into()).await;
-                    number
+                    (number, due.elapsed())
                 }
                 _ => break,
             };
@@ -118,7 +120,7 @@ impl Writer {
                 let values = &values[..statement.params().len()];
                 self.client.execute(statement, values).await.during("committing an order")?;
             }
-            commits.push((number, Instant::now()));
+            commits.push(Committed { number: number as usize, at: Instant::now(), late_by });
         }
         Ok(commits)
     }

@@ -20,17 +20,17 @@ pub(super) async fn measure(rig: &Rig, budget: &Budget, report: &mut Report) -> 
     let time = Duration::from_secs(budget.pick(2, 6));
     if kinds.contains(&Kind::Debezium) && !budget.quick {
         log_progress("warming up on live traffic");
-        turn(rig, Kind::Debezium, time * 2).await?;
+        turn(rig, Kind::Debezium, Tuning::Throughput, time * 2).await?;
     }
     for round in 0..rounds(budget) {
         for kind in rotated(&kinds, round) {
-            report.add("live", kind, turn(rig, kind, time).await?);
+            report.add("live", kind, turn(rig, kind, Tuning::Throughput, time).await?);
         }
     }
     Ok(())
 }
 
-async fn turn(rig: &Rig, kind: Kind, time: Duration) -> Result<Figures> {
+pub(super) async fn turn(rig: &Rig, kind: Kind, tuning: Tuning, time: Duration) -> Result<Figures> {
     rig.reset().await?;
     let commit = async |clients: &Clients, time| {
         clients.commit(Pace::Saturated(time)).await.map(|commits| commits.len() as u64)
@@ -42,7 +42,7 @@ async fn turn(rig: &Rig, kind: Kind, time: Duration) -> Result<Figures> {
         let written = commit(&clients, time / 2).await?;
         return Ok(Sample::take(rig, None, written).since(&before));
     }
-    let mut pipeline = Pipeline::create(rig, kind, Tuning::Throughput).await?;
+    let mut pipeline = Pipeline::create(rig, kind, tuning).await?;
     pipeline.start()?;
     let clients = Clients::connect(rig.postgres.url(), kind, pipeline.name.clone()).await?;
     let mut written = commit(&clients, time / 6).await?;

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use serde_json::{Map, json};
 
 use super::pipeline::{Figures, Kind};
+use crate::capacity;
 use crate::measure::{Answer, log_progress};
-use crate::statistics::{median, range, ratio, tenth};
+use crate::statistics::{median, range, ratio, tenth, with_range};
 use crate::table::{Table, thousands};
 
 /// The work, Sendoff's kind, the figure, and the bound on its ratio to Debezium's: a minimum for a
@@ -22,6 +23,9 @@ const TARGETS: [(&str, Kind, &str, f64); 6] = [
     ("latency", Kind::Wal, "p99_ms", 1.0),
 ];
 const MEMORY_RATIO_MAX: f64 = 0.2;
+
+/// The work of the latency rounds in which the machine was overloaded. No target reads it.
+pub(super) const INVALID_LATENCY: &str = "invalid_latency";
 
 #[derive(Debug, Default)]
 pub(super) struct Report(BTreeMap<(&'static str, Kind), Vec<Figures>>);
@@ -74,31 +78,36 @@ impl Report {
         let memory = ("peak_mib".to_owned(), peaks, MEMORY_RATIO_MAX);
         let mut targets = Table::new(&["figure", "Sendoff", "Debezium", "ratio", "target", "met"]);
         for (name, [ours, theirs], bound) in figures.into_iter().chain([memory]) {
-            let times = median(ours.iter().zip(&theirs).map(|(a, b)| ratio(*a, *b)).collect());
-            let (ours, theirs) = (median(ours), median(theirs));
-            // Left out by `--only`.
-            if ours == 0.0 || theirs == 0.0 {
+            let ratios = Vec::from_iter(ours.iter().zip(&theirs).map(|(a, b)| ratio(*a, *b)));
+            let times = median(ratios.clone());
+            // Left out by `--only`, or without a valid round.
+            if times == 0.0 {
                 continue;
             }
+
             let is_rate = name.ends_with("per_s");
             let is_met = if is_rate { times >= bound } else { times <= bound };
             let shown = |value| if is_rate { thousands(value) } else { tenth(value).to_string() };
             targets.row(vec![
                 name.clone(),
-                shown(ours),
-                shown(theirs),
-                times.to_string(),
+                with_range(&ours, shown),
+                with_range(&theirs, shown),
+                with_range(&ratios, |times| format!("{times:.2}")),
                 format!("at {} {bound}", if is_rate { "least" } else { "most" }),
                 if is_met { "yes" } else { "no" }.to_owned(),
             ]);
             json.insert(
                 name,
-                json!({ "sendoff": ours, "debezium": theirs, "ratio": times, "met": is_met }),
+                json!({ "sendoff": median(ours), "debezium": median(theirs), "ratio": times, "met": is_met }),
             );
         }
+
+        let invalid = self.values(INVALID_LATENCY, Kind::Wal, "per_s").len();
         let text = format!(
             "PostgreSQL to Kafka, one event per transaction; medians of {rounds} rounds\n\n{targets}\n{costs}\n\
-             drain_alone is the server decoding without a client. live_alone is the clients without an event.\n"
+             drain_alone is the server decoding without a client. live_alone is the clients without an event.\n\
+             Invalid rounds of latency: {invalid}. {}\n",
+            capacity::method(),
         );
         Answer { text, json }
     }
