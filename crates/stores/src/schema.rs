@@ -49,3 +49,16 @@ pub(crate) fn checksum(text: &str) -> String {
     });
     format!("{hash:016x}")
 }
+
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+pub(crate) fn log_blocked() {
+    tracing::info!("the migration is blocked by a backup or a long transaction; retrying");
+}
+
+/// Explains the last error of a migration that never got its lock.
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+pub(crate) fn blocked(error: Error) -> Error {
+    error
+        .detail("a backup or a long transaction kept a lock on Sendoff's tables")
+        .advice("run `sendoff migrate` again when it has ended")
+}

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use sendoff_core::store::Schema;
 use sendoff_core::{ErrorKind, Result};
+use tokio::time::{Instant, sleep};
 
 use super::connection::Connection;
 use super::executor::Executor;
@@ -15,7 +16,10 @@ use super::sql::seconds;
 use super::sql::trigger::TRIGGER;
 use super::store::MySqlStore;
 use super::trigger::{Plan, State};
-use crate::schema::{checksum, compare, needs_migration};
+use crate::schema::{blocked, checksum, compare, log_blocked, needs_migration};
+
+/// The time that senders and workers get between attempts to lock their table.
+const PAUSE: Duration = Duration::from_secs(2);
 
 /// The oldest version whose programs can use the current schema.
 pub(super) const USABLE_FROM: u32 = 1;
@@ -96,16 +100,48 @@ async fn apply(connection: &mut Connection, trigger: &Plan, wait_max: Duration) 
     trigger.check_privileges(connection).await?;
     connection.command(sql::VERSION_TABLE).await?;
     let usable_from = if trigger.is_on { USABLE_FROM } else { USABLE_WITHOUT_TRIGGER_FROM };
+
+    let deadline = Instant::now() + wait_max;
+    connection.command(sql::SHORTEN_LOCK_WAIT).await?;
+
     // Applied versions run again too, to restore anything that was dropped.
     for (version, text) in (1..).zip(MIGRATIONS) {
         if let Some((before, after)) = sql::around_trigger(text) {
-            connection.command(before).await?;
-            trigger.run(connection, wait_max).await?;
-            connection.command(after).await?;
+            run_when_unlocked(connection, before, deadline).await?;
+            for statement in &trigger.statements {
+                run_when_unlocked(connection, statement, deadline).await?;
+            }
+            run_when_unlocked(connection, after, deadline).await?;
         } else {
-            connection.command(text).await?;
+            run_when_unlocked(connection, text, deadline).await?;
         }
-        connection.command(&sql::record(version, &checksum(text), &usable_from)).await?;
+        run_when_unlocked(
+            connection,
+            &sql::record(version, &checksum(text), &usable_from),
+            deadline,
+        )
+        .await?;
+    }
+
+    connection.command(sql::RESTORE_LOCK_WAIT).await
+}
+
+/// Repeats statements until they find a moment in which no transaction uses their table.
+async fn run_when_unlocked(
+    connection: &mut Connection,
+    statements: &str,
+    deadline: Instant,
+) -> Result<()> {
+    while let Err(error) = connection.command(statements).await {
+        if !matches!(error.kind(), ErrorKind::Locked | ErrorKind::Conflict) {
+            return Err(error);
+        }
+        if Instant::now() + PAUSE > deadline {
+            return Err(blocked(error));
+        }
+
+        log_blocked();
+        sleep(PAUSE).await;
     }
     Ok(())
 }

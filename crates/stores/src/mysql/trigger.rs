@@ -3,18 +3,12 @@
 //! DDL commits by itself and senders run between the statements. So after each one, duplicates are
 //! still refused and other sends succeed, and an interrupted change can be resumed.
 
-use std::time::Duration;
-
 use sendoff_core::{Error, ErrorKind, Result};
-use tokio::time::{Instant, sleep};
 
 use super::connection::Connection;
 use super::executor::Executor;
 use super::sql::health::TEST_SEND;
 use super::sql::trigger::{self as sql, Keys, STAND_IN, TRIGGER};
-
-/// The time that senders get between attempts to lock the outbox.
-const PAUSE: Duration = Duration::from_secs(2);
 
 pub(super) async fn keys<E: Executor>(executor: &mut E) -> Result<Keys, E::Error> {
     let has_index = !executor.query(sql::HAS_INDEX, Vec::new()).await?.is_empty();
@@ -71,7 +65,7 @@ impl State {
 pub(super) struct Plan {
     pub(super) is_on: bool,
     creates: bool,
-    statements: Vec<String>,
+    pub(super) statements: Vec<String>,
 }
 
 impl Plan {
@@ -117,23 +111,6 @@ impl Plan {
             Err(error) if error.kind() != ErrorKind::SchemaMissing => Err(error),
             _ => Ok(()),
         }
-    }
-
-    /// Runs the statements. Each needs a moment in which no transaction uses the outbox, and all
-    /// together wait for at most `wait_max`.
-    pub(super) async fn run(&self, connection: &mut Connection, wait_max: Duration) -> Result<()> {
-        let started = Instant::now();
-        connection.command(sql::SHORTEN_LOCK_WAIT).await?;
-        for statement in &self.statements {
-            while let Err(error) = connection.command(statement).await {
-                let is_busy = matches!(error.kind(), ErrorKind::Locked | ErrorKind::Conflict);
-                if !is_busy || started.elapsed() + PAUSE > wait_max {
-                    return Err(error);
-                }
-                sleep(PAUSE).await;
-            }
-        }
-        connection.command(sql::RESTORE_LOCK_WAIT).await
     }
 }
 

@@ -22,8 +22,7 @@ use crate::sql::{admin as decode, browse};
 #[async_trait]
 impl OutboxAdmin for PostgresStore {
     async fn migrate(&self) -> Result<Schema> {
-        let migrated = schema::migrate(&self.admin, self.connector.address());
-        self.admin.bounded("migrating the schema", migrated).await
+        schema::migrate(&self.admin, self.connector.address()).await
     }
 
     async fn schema(&self) -> Result<Schema> {

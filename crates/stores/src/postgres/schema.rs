@@ -14,7 +14,7 @@ use super::pool::{Checkout, Pool};
 use super::schema_name::SchemaName;
 use super::sql::{self, ownership};
 use super::statement::Whole;
-use crate::schema::compare;
+use crate::schema::{blocked, compare, log_blocked};
 
 const READING: &str = "reading the schema version";
 const MIGRATING: &str = "migrating the schema";
@@ -42,6 +42,21 @@ pub(super) async fn schema(pool: &Pool) -> Result<Schema> {
 }
 
 pub(super) async fn migrate(pool: &Pool, address: &str) -> Result<Schema> {
+    let mut was_blocked = false;
+    let migrated =
+        pool.bounded(MIGRATING, migrate_when_unlocked(pool, address, &mut was_blocked)).await;
+
+    migrated.map_err(|error| match error.kind() {
+        ErrorKind::Timeout if was_blocked => blocked(error),
+        _ => error,
+    })
+}
+
+async fn migrate_when_unlocked(
+    pool: &Pool,
+    address: &str,
+    was_blocked: &mut bool,
+) -> Result<Schema> {
     let mut checkout = pool.checkout(MIGRATING).await?;
     let mut scope = Scope::Pending;
     let schema = loop {
@@ -51,9 +66,8 @@ pub(super) async fn migrate(pool: &Pool, address: &str) -> Result<Schema> {
             }
             Ok(schema) => break schema,
             Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
-                tracing::info!(
-                    "the migration is blocked by a backup or a long transaction; retrying"
-                );
+                *was_blocked = true;
+                log_blocked();
                 tokio::time::sleep(RETRY_DELAY).await;
             }
             // A pending migration may depend on an object that has been dropped.

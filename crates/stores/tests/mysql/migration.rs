@@ -90,3 +90,26 @@ async fn the_schema_uses_no_hash_that_mysql_removed() {
     let all = expressions.concat();
     assert!(all.contains("crc32(") && !all.contains("md5(") && !all.contains("sha("), "{all}");
 }
+
+#[tokio::test]
+async fn a_migration_that_waits_for_a_backup_lets_workers_through() {
+    let database = Database::migrated().await.unwrap();
+    let admin = database.open().await.unwrap().admin();
+    database.run("ALTER TABLE sendoff_outbox_outcome DROP COLUMN message_seq").await.unwrap();
+    database.set_schema_version(10, Some(1)).await.unwrap();
+
+    let mut backup = database.transaction().await;
+    backup.query_drop("SELECT count(*) FROM sendoff_outbox_outcome").await.unwrap();
+    let migrating = tokio::spawn(async move { admin.migrate().await });
+
+    let waiting = "SELECT id FROM information_schema.processlist
+        WHERE db = DATABASE() AND state = 'Waiting for table metadata lock'";
+    while database.query::<u64>(waiting).await.is_empty() {
+        assert!(!migrating.is_finished());
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+
+    database.run("SET lock_wait_timeout = 15; DELETE FROM sendoff_outbox_outcome").await.unwrap();
+    backup.commit().await.unwrap();
+    assert_eq!(migrating.await.unwrap().unwrap().state, SchemaState::Current);
+}

@@ -6,6 +6,7 @@ use std::time::Duration;
 use sendoff_core::ErrorKind;
 use sendoff_core::error::Retry;
 use sendoff_core::store::{OutboxAdmin, SchemaState};
+use sendoff_stores::postgres::{PostgresOptions, PostgresStore};
 
 use crate::postgres::fixture::{Owner, TIMEOUT, connect, database, message, migrated, open};
 
@@ -189,6 +190,19 @@ async fn a_waiting_migration_does_not_block_senders() {
     assert!(!migrating.is_finished(), "it waits for the old transaction");
     old.batch_execute("COMMIT").await.unwrap();
     migrating.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_migration_that_never_gets_its_lock_names_the_cause() {
+    let (_store, url) = migrated().await;
+    let backup = connect(&url).await;
+    backup.batch_execute("DROP FUNCTION sendoff.resend").await.unwrap();
+    backup.batch_execute("BEGIN; LOCK sendoff.outbox IN ACCESS SHARE MODE").await.unwrap();
+
+    let options = PostgresOptions { desk_timeout: Duration::from_secs(8), ..Default::default() };
+    let error = PostgresStore::new(&url, options).unwrap().migrate().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Timeout);
+    assert!(error.to_string().contains("a backup or a long transaction"), "{error}");
 }
 
 #[tokio::test]

@@ -73,3 +73,9 @@ pub(in crate::mysql) fn record(version: u32, checksum: &str, usable_from: &impl 
         Literal(checksum)
     )
 }
+
+/// Senders and workers queue behind DDL that waits for their table, so it must not wait long.
+pub(in crate::mysql) const SHORTEN_LOCK_WAIT: &str =
+    "SET @lock_wait = @@lock_wait_timeout; SET SESSION lock_wait_timeout = 1";
+
+pub(in crate::mysql) const RESTORE_LOCK_WAIT: &str = "SET SESSION lock_wait_timeout = @lock_wait";

@@ -85,12 +85,6 @@ pub(in crate::mysql) fn add_index_if_missing() -> Vec<String> {
 pub(in crate::mysql) const DROP_INDEX: &str =
     "ALTER TABLE sendoff_outbox DROP INDEX sendoff_unique_id";
 
-/// Senders queue behind DDL that waits for the outbox, so it must not wait long.
-pub(in crate::mysql) const SHORTEN_LOCK_WAIT: &str =
-    "SET @lock_wait = @@lock_wait_timeout; SET SESSION lock_wait_timeout = 1";
-
-pub(in crate::mysql) const RESTORE_LOCK_WAIT: &str = "SET SESSION lock_wait_timeout = @lock_wait";
-
 /// Where messages are looked up by id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::mysql) enum Keys {
