@@ -40,7 +40,7 @@ mod topic;
 mod wal;
 mod worker;
 
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -64,9 +64,12 @@ fn main() -> ExitCode {
         Err(parse_error) => return ExitCode::from(parse_error_code(&parse_error).code()),
     };
     let format = if arguments.global.json { Format::Json } else { Format::Text };
+    let has_parent =
+        matches!(arguments.command, Command::Worker(_)) && !std::io::stdout().is_terminal();
+
     let exit = match run(&arguments, flags, format) {
         Ok(exit) => exit,
-        Err(Failure::Error { exit, error }) if matches!(arguments.command, Command::Worker(_)) => {
+        Err(Failure::Error { exit, error }) if has_parent => {
             worker::report_to_parent(&error);
             exit
         }

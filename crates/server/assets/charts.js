@@ -23,6 +23,14 @@ function clock(chart, seconds) {
 }
 
 /**
+ * A line needs two values, so a single one is drawn as a dot.
+ * @param {uPlot} chart
+ */
+function hasOneValue(chart) {
+  return Array.from(chart.data[1]).filter((value) => typeof value === "number").length === 1;
+}
+
+/**
  * @param {HTMLElement} element
  * @param {uPlot.AlignedData} data
  */
@@ -59,7 +67,7 @@ function create(element, data) {
         values: (_, ticks) => ticks.map((tick) => format(tick)),
       },
     ],
-    series: [{}, { stroke: () => color("--tone"), fill: () => `${color("--tone")}22`, width: 2, spanGaps: ["duration", "failures"].includes(element.dataset.chart ?? ""), points: { show: false } }],
+    series: [{}, { stroke: () => color("--tone"), fill: () => `${color("--tone")}22`, width: 2, spanGaps: ["duration", "failures"].includes(element.dataset.chart ?? ""), points: { show: hasOneValue } }],
   };
   return new uPlot(options, data, element);
 }
@@ -72,7 +80,7 @@ function draw() {
   }
   /** @type {Point[]} */
   const points = JSON.parse(document.getElementById("history")?.textContent ?? "[]");
-  if (points.length < 2) return;
+  if (points.length === 0) return;
   document.querySelectorAll("[data-chart]").forEach((element, index) => {
     if (!(element instanceof HTMLElement)) return;
     /** @type {uPlot.AlignedData} */

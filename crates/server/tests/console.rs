@@ -99,8 +99,8 @@ async fn a_change_needs_an_operators_session_and_its_csrf_token() {
     let (operator, csrf) = log_in(&service, TOKEN).await;
     let (reader, readers_csrf) = log_in(&service, READER).await;
     let cross_site = format!("{operator}sec-fetch-site: cross-site\r\n");
-    let actions = "requeue discard pause resume reconcile exclude reopen retry-batch run-schedule cancel demo messages/retry \
-                   messages/requeue messages/quarantine messages/cancel messages/discard \
+    let actions = "requeue discard pause resume reconcile exclude reopen retry-batch abort-batch run-schedule cancel demo \
+                   messages/retry messages/requeue messages/quarantine messages/cancel messages/discard \
                    published/resend inbox/requeue inbox/discard";
     for action in actions.split(' ') {
         let path = format!("/confirm/{action}?id=bad-1");

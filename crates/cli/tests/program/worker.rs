@@ -8,7 +8,7 @@ use sendoff::backend::Options;
 use serde_json::{Value, json};
 
 use crate::program::folder::{Folder, Process, until};
-use crate::program::http::{log_in, text_with};
+use crate::program::http::{exchange, log_in, text_with};
 use crate::program::monitoring::listening_port;
 use crate::program::serve::Server;
 use crate::program::stores::on_each;
@@ -135,6 +135,46 @@ fn the_console_links_a_batch_to_its_deliveries() {
         assert!(page.contains(shown), "{shown}: {page}");
     }
     assert!(!page.contains("/messages?id=a2"), "it has no header");
+}
+
+#[test]
+fn the_console_aborts_a_batchs_running_handler() {
+    const OPERATOR: &str = "an-operators-token-of-the-tests";
+    let folder = Folder::with_store();
+    configure(&folder, &format!("admin.operator_tokens = 'operator:{OPERATOR}'"));
+    let mut application = Application::start_with(&folder, &json!({ "protocol": 3 }));
+
+    folder.create("plain", &["p1"], &[]);
+    folder.create("b", &["a1"], &[]);
+    run(&folder, "send --source shop --topic orders.placed --header sendoff-batch=b --id a1 x");
+    let delivery = application.next("deliver");
+
+    let port = listening_port(&application.relay);
+    let session = log_in(port, OPERATOR);
+    let abort = "/console/confirm/abort-batch?id=b";
+    assert!(!text_with(port, "/console/barriers?id=plain", &session).contains("Abort"));
+    assert!(text_with(port, "/console/barriers?id=b", &session).contains(abort));
+
+    let question = text_with(port, abort, &session);
+    let (_, rest) = question.split_once(r#"name="csrf" value=""#).unwrap();
+    let form = format!("csrf={}", rest.split('"').next().unwrap());
+    let headers = format!("{session}content-type: application/x-www-form-urlencoded\r\n");
+    let (head, _) = exchange(port, "POST", abort, &headers, form.as_bytes());
+
+    assert!(head.contains("/console/barriers?id=b"), "{head}");
+    assert_eq!(application.next("abort")["id"], delivery["id"]);
+}
+
+#[test]
+fn at_a_terminal_it_explains_itself_in_plain_text() {
+    let folder = Folder::with_store();
+    let (worker, _keyboard) = Process::spawn_with_input(folder.at_terminal("worker"));
+
+    let shown = worker.wait().out;
+    assert!(
+        shown.contains("an application starts this command") && !shown.contains('{'),
+        "{shown}"
+    );
 }
 
 #[test]

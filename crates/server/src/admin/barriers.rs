@@ -67,11 +67,17 @@ impl Service {
         if self.read(why::is_batch(self.store()?, id)).await? {
             return Ok(true);
         }
-        let missing =
-            Page { id: id.clone(), which: Which::Missing, after: None, limit: 5, only: None };
-        let missing = self.members(&missing).await?;
-        Ok(missing.members.iter().any(|result| result.late.is_some())
-            || !self.member_messages(id, &missing).await?.is_empty())
+
+        for which in [Which::Missing, Which::Pending] {
+            let page = Page { id: id.clone(), which, after: None, limit: 5, only: None };
+            let unresolved = self.members(&page).await?;
+            if unresolved.members.iter().any(|result| result.late.is_some())
+                || !self.member_messages(id, &unresolved).await?.is_empty()
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     pub(crate) async fn member_messages(

@@ -60,7 +60,12 @@ impl History {
             }
         }
         self.last = Some(sample);
-        self.add(Point(sample.at_ms, sample.published_per_s, Some(sample.due), sample.lag_ms));
+        self.add(Point(
+            sample.at_ms,
+            sample.published_per_s,
+            Some(sample.backlog()),
+            sample.lag_ms,
+        ));
         sample
     }
 
@@ -87,7 +92,7 @@ impl History {
         finest.map_or_else(Vec::new, |(_, points)| points.iter().copied().collect())
     }
 
-    fn add(&mut self, Point(at_ms, rate, due, lag_ms): Point) {
+    fn add(&mut self, Point(at_ms, rate, backlog, lag_ms): Point) {
         self.started_ms.get_or_insert(at_ms);
         for (range, points) in RANGES.iter().zip(&mut self.points) {
             let start = at_ms - at_ms.rem_euclid(range.step_ms);
@@ -96,9 +101,9 @@ impl History {
             match points.back_mut().filter(|point| point.0 == start) {
                 Some(peak) => {
                     let rate = if rate > peak.1 { rate } else { peak.1 };
-                    *peak = Point(start, rate, due.max(peak.2), lag_ms.max(peak.3));
+                    *peak = Point(start, rate, backlog.max(peak.2), lag_ms.max(peak.3));
                 }
-                None => points.push_back(Point(start, rate, due, lag_ms)),
+                None => points.push_back(Point(start, rate, backlog, lag_ms)),
             }
         }
     }
@@ -112,6 +117,14 @@ mod tests {
 
     fn sample(at_ms: i64, due: u64, published: u64) -> Sample {
         Sample { at_ms, due, lag_ms: Some(due), published: Some(published), ..Sample::default() }
+    }
+
+    #[test]
+    fn the_backlog_includes_held_messages() {
+        let mut history = History::default();
+        history.record(Sample { due: 16, held: 142, ..Sample::default() });
+
+        assert_eq!(history.points(&RANGES[0], 0), [Point(0, None, Some(158), None)]);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use sendoff_core::barrier::{BarrierId, Change, MemberName};
 use sendoff_core::store::{MessageAction, PauseScope, Place, Which};
 
 use super::context::{Context, Submission, with};
-use super::widgets::{name, post_button};
+use super::widgets::{is_irreversible, name, post_button};
 use super::{change, layout};
 use crate::admin::actions::{Action, Done, QuarantineSelection};
 use crate::admin::{Failure, Result, query};
@@ -60,6 +60,7 @@ fn parse(context: &Context) -> Result<Action> {
         }
         "reopen" => Action::Barrier(barrier()?, Change::Reopen(Vec::new())),
         "cancel" => Action::Barrier(barrier()?, Change::Cancel),
+        "abort-batch" => Action::AbortBatch(barrier()?),
         "retry-batch" => Action::RetryBatch(barrier()?),
         "run-schedule" => Action::RunSchedule(context.parameter("name")),
         "demo" => Action::Demo(context.parameter("button")),
@@ -78,7 +79,10 @@ fn origin(context: &Context, action: &Action) -> String {
             context.url("/subscribers", &[("name", &context.parameter("name"))])
         }
         Action::Pause(_) | Action::Resume(_) => context.url("/pauses", &[]),
-        Action::Barrier(id, _) | Action::Reconcile(id) | Action::RetryBatch(id) => {
+        Action::Barrier(id, _)
+        | Action::Reconcile(id)
+        | Action::RetryBatch(id)
+        | Action::AbortBatch(id) => {
             context.url("/barriers", &[("id", id.id()), ("tenant", id.tenant())])
         }
         _ => context.url("", &[]),
@@ -101,11 +105,7 @@ async fn question(context: &Context) -> Result<Markup> {
     if let Some(count) = at_most {
         url = with(&context.here_without(&["at_most"]), "at_most", count.to_string());
     }
-    let class = if matches!(action_name(context), "discard" | "cancel") {
-        "primary danger"
-    } else {
-        "primary"
-    };
+    let class = if is_irreversible(action_name(context)) { "primary danger" } else { "primary" };
     Ok(html! {
         section.card.confirm {
             h2 #question { (label) "?" }
@@ -156,6 +156,11 @@ async fn describe(context: &Context, action: &Action) -> Result<Question> {
             "Retry the failed members",
             id.to_string(),
             "Their quarantined messages run again, and the batch then sends another continuation.",
+        ),
+        Action::AbortBatch(id) => (
+            "Abort the batch",
+            id.to_string(),
+            "The batch is cancelled, and its running handlers are signalled to stop. This cannot be undone.",
         ),
         Action::Reconcile(id) => (
             "Run the probe",

@@ -139,6 +139,7 @@ fn notice(done: &str) -> Option<String> {
         "reconcile" => ("The probe found", "acknowledgement"),
         "reopen" => ("Reopened", "member"),
         "exclude" => return Some("Excluded the member.".to_owned()),
+        "abort-batch" => return Some("Aborted the batch.".to_owned()),
         "cancel" => return Some("Cancelled the barrier.".to_owned()),
         _ => return None,
     };

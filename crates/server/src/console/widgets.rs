@@ -155,10 +155,14 @@ pub(super) fn action(
 ) -> Markup {
     html! {
         @if context.is_operator() {
-            a.button.danger[matches!(action, "discard" | "cancel")]
+            a.button.danger[is_irreversible(action)]
                 href=(context.url(&format!("/confirm/{action}"), parameters)) { (label) }
         }
     }
+}
+
+pub(super) fn is_irreversible(action: &str) -> bool {
+    matches!(action, "discard" | "cancel" | "abort-batch")
 }
 
 pub(super) fn post_button(context: &Context, url: &str, class: &str, label: &str) -> Markup {

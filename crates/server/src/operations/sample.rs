@@ -65,6 +65,11 @@ impl Sample {
         Ok(Self { inbox_quarantined: inbox_quarantined(store).await, ..sample.capped(count_max) })
     }
 
+    /// The due messages, and those that are held behind an earlier one. In an outage, most are held.
+    pub(crate) fn backlog(&self) -> u64 {
+        self.due + self.held
+    }
+
     fn capped(self, count_max: u32) -> Self {
         let cap = |count: u64| count.min(count_max.into());
         Self {

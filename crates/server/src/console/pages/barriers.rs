@@ -92,10 +92,11 @@ async fn detail(context: &Context, id: BarrierId) -> Result<Markup> {
     let is_open = barrier.state == BarrierState::Open;
     let can_reconcile =
         is_open && context.is_operator() && context.service.may_have_probe(&id).await?;
-    let is_ended_batch = !diagnosis.skips_members
-        && barrier.complete
-        && context.is_operator()
-        && context.service.is_batch(&id).await?;
+    let is_batch = context.is_operator() && context.service.is_batch(&id).await?;
+    let is_ended_batch = is_batch && barrier.complete && !diagnosis.skips_members;
+    // A cancelled or ended batch can still have running handlers.
+    let can_abort = is_batch && barrier.pending + barrier.missing > 0;
+
     let identity = [("id", id.id()), ("tenant", id.tenant())];
     let facts = facts([
         ("Tenant", (!id.tenant().is_empty()).then(|| name(id.tenant()))),
@@ -122,6 +123,7 @@ async fn detail(context: &Context, id: BarrierId) -> Result<Markup> {
                     } @else if barrier.complete && !diagnosis.skips_members && barrier.failed + barrier.missing > 0 {
                         (action(context, "reopen", "Reopen", &identity))
                     }
+                    @if can_abort { (action(context, "abort-batch", "Abort", &identity)) }
                 }
             }
             div.part { (progress(barrier)) }

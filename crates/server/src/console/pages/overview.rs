@@ -144,7 +144,7 @@ fn charts(context: &Context, now: &Sample, shown: &Range) -> Markup {
     let lag = now.lag_ms.map(|ms| duration_text(Duration::from_millis(ms)));
     let charts = [
         ("throughput", "Throughput", now.published_per_s.map(rate_text), "messages/s"),
-        ("backlog", "Backlog", Some(capped(now.due, COUNT_MAX)), "due"),
+        ("backlog", "Backlog", Some(capped(now.backlog(), COUNT_MAX)), "due or held"),
         ("lag", "Lag", lag, "oldest due"),
     ];
     charts::row(context, shown, &json!(points), charts)
