@@ -93,7 +93,7 @@ class Attempt:
 
     def failed_after_commit(self, consumer: str, first: Message, error: BaseException) -> None:
         log.error(
-            "consumer %s: a delivery that begins with message %r from %r is applied, but failed after its commit; "
+            "consumer %s: the transaction of message %r from %r is applied, but failed after its commit; "
             "that part does not run again",
             *(consumer, first.id, first.source),
             exc_info=error,

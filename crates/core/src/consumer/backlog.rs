@@ -26,7 +26,9 @@ pub(super) async fn watch(subscription: Arc<dyn Subscription>, progress: Consume
             BrokerBacklog { deleted: previous.deleted, ..BrokerBacklog::default() }
         };
 
-        log_changes(&status.name, previous, &backlog);
+        if status.is_active {
+            log_changes(&status.name, previous, &backlog);
+        }
         progress.update(|status| status.backlog = backlog);
     }
 }
@@ -36,6 +38,9 @@ fn log_changes(consumer: &str, previous: &BrokerBacklog, current: &BrokerBacklog
         && current.stall != previous.stall
     {
         tracing::error!(event = "consumer_stalled", consumer, error, "some messages cannot arrive");
+    }
+    if previous.stall.is_some() && current.stall.is_none() {
+        tracing::info!(event = "consumer_stall_ended", consumer, "messages can arrive again");
     }
 
     let count = current.deleted.saturating_sub(previous.deleted);

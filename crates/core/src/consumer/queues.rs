@@ -316,8 +316,10 @@ impl KeyQueues {
 
     /// The deliveries in this message's queue, up to the newest that has had its last chance.
     pub(super) fn endangered(&self, position: Position) -> Vec<Work> {
-        let queue = self.keys.get(&position).and_then(|key| self.queues.get(key));
-        let Some(queue) = queue.filter(|_| !self.last_chances.is_empty()) else {
+        if self.last_chances.is_empty() {
+            return Vec::new();
+        }
+        let Some(queue) = self.keys.get(&position).and_then(|key| self.queues.get(key)) else {
             return Vec::new();
         };
         let Some(newest) = queue.keys().rfind(|other| self.last_chances.contains(other)) else {

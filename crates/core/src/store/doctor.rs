@@ -196,7 +196,8 @@ fn judge_counts(
 fn judge_due(stats: &Stats, due: &str, limits: &Limits) -> Finding {
     let age = Duration::from_millis(stats.oldest_due_ms.unwrap_or(0));
     let found = match stats.oldest_due_ms {
-        None => "nothing is due".to_owned(),
+        None => "nothing is due for a relay; `sendoff subscribers` shows what is due for handlers"
+            .to_owned(),
         Some(_) => format!("{due} due, the oldest for {} s", age.as_secs()),
     };
     if age < limits.oldest_due {

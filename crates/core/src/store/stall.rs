@@ -163,7 +163,9 @@ impl StallCause {
             Self::Locked => "wait for that transaction, or end it",
             Self::RowSecurity => "disable it, or give the role a policy with USING (true)",
             Self::Sequence | Self::Schema => "run `sendoff migrate`",
-            Self::Denied => "restore the grants with `sendoff roles --relay ROLE --apply`",
+            Self::Denied => {
+                "restore the grants with `sendoff roles --relay ROLE --apply`, or with --host for a worker"
+            }
             Self::ReadOnly => "connect to the primary",
             Self::Store => "check the database and its log",
             Self::Target => "check the target: publishing resumes when it recovers",

@@ -7,6 +7,9 @@ use sendoff_core::{Error, ErrorKind};
 
 use crate::tls::Rejected;
 
+const ROLES: &str = "check the user's privileges; `sendoff roles` grants --writer to send, --relay to relay, \
+    --host for a worker or script host, and --operator to inspect and repair; only the owner can migrate";
+
 /// Converts a driver error from `operation` on the store at `address`.
 pub(super) fn from_driver(
     operation: &'static str,
@@ -40,6 +43,7 @@ pub(super) fn from_driver(
             answer
                 .advice("the pooler does not pass replication on: connect directly to the primary")
         }
+        "42501" => answer.advice(ROLES),
         "53300" => answer.advice("raise max_connections or reduce the number of clients"),
         _ => answer,
     }

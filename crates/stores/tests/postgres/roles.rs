@@ -357,3 +357,13 @@ fn printed_grants_are_one_transaction_with_quoted_names() {
         assert!(Roles::none().with(Role::Writer, name).is_err(), "{name:?}");
     }
 }
+
+#[tokio::test]
+async fn a_refusal_names_the_role_that_is_needed() {
+    let (store, url) = migrated().await;
+    let granted = Granted::on(&store, &url).await;
+
+    let error = open(&granted.url(Role::Writer)).stats().await.unwrap_err();
+    assert!(error.to_string().contains("--operator to inspect"), "{error}");
+    granted.drop_all().await;
+}

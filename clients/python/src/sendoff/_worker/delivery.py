@@ -199,7 +199,7 @@ class Delivery(Attempt):
         self.session.cut()
         first = self._messages[0]
         log.warning(
-            "subscriber %s: the worker stops, and abandons a delivery that begins with message %r from %r",
+            "subscriber %s: the worker stops, and abandons the handler of message %r from %r",
             *(self.subscriber.name, first.id, first.source),
         )
         return True

@@ -23,7 +23,8 @@ impl Engine {
             End::Handled(..) => receiver.accepted(position, started_at),
             End::Quarantined | End::Delayed(..) => receiver.settled(position),
             End::Unpublished(_, error) => {
-                let (alone, backoff) = (self.queues.running() == 1, self.parts.settings.backoff);
+                let alone = self.queues.running() == 1;
+                let backoff = self.parts.settings.backoff;
                 return Some(receiver.failed(position, error, (started_at, alone), backoff));
             }
             _ => {}
