@@ -26,6 +26,7 @@ mod message_status;
 mod poll;
 mod precedence;
 mod register;
+mod registry;
 mod relay;
 mod requeue;
 mod results;
@@ -56,9 +57,9 @@ pub use handler::{Delivery, Handler, Outcome};
 pub use idle::has_work;
 pub use in_process::Completion;
 pub use message_status::message_status;
+pub use registry::{remove_subscriber, remove_subscriber_with, subscribers};
 pub use subscriber::Subscriber;
 pub use ticks::{run_now, run_tick};
-pub use upgrade::{remove_subscriber, remove_subscriber_with, subscribers};
 pub use values::without_values;
 
 use self::handler::Around;

@@ -15,7 +15,6 @@ use tokio::time::Instant;
 
 use super::setup::Setup;
 use crate::backend::Store;
-use crate::barrier::members::{self, Released, Removal};
 use crate::error::{Error, Result};
 use crate::message::{TopicPattern, split_subscriber};
 use crate::relay::Hold;
@@ -84,60 +83,28 @@ fn parse(value: &str) -> BTreeMap<String, Vec<String>> {
     serde_json::from_str(value).unwrap_or_default()
 }
 
-/// Lists a store's subscribers.
-///
-/// # Errors
-/// Database errors, or [`crate::ErrorKind::Invalid`] if the store does not support workers.
-pub async fn subscribers(store: &Store) -> Result<Subscribers> {
+/// The registered subscribers, and those that only workers of 0.1.3 have listed.
+pub(super) async fn all_subscribers(store: &Store) -> Result<Subscribers> {
     let mut all = store.deliveries()?.subscribers().await?;
     if all.has_copies {
-        for (name, topics) in
-            store.items()?.list_items(SUBSCRIBERS).await?.iter().flat_map(|(_, value)| parse(value))
-        {
+        let items = store.items()?.list_items(SUBSCRIBERS).await?;
+        for (name, topics) in items.iter().flat_map(|(_, value)| parse(value)) {
             topics.iter().for_each(|topic| all.add(&name, topic));
         }
     }
     Ok(all)
 }
 
-/// Stops making deliveries for a subscriber, and returns whether it existed. Its waiting deliveries
-/// stay, and a worker that runs it registers it again. [`Subscribers::RELAYS`] stands for all targets.
-///
-/// # Errors
-/// As for [`subscribers`].
-pub async fn remove_subscriber(store: &Store, name: &str) -> Result<bool> {
-    Ok(remove_subscriber_with(store, name, Removal::Fail).await?.0)
-}
+/// Deletes the items that list a subscriber.
+pub(super) async fn unregister(store: &Store, name: &str) -> Result<()> {
+    let Ok(items) = store.items() else { return Ok(()) };
 
-/// Like [`remove_subscriber`], and also says what became of the members of batches.
-///
-/// # Errors
-/// As for [`subscribers`].
-#[doc(hidden)]
-pub async fn remove_subscriber_with(
-    store: &Store,
-    name: &str,
-    removal: Removal,
-) -> Result<(bool, Released)> {
-    let mut removed = subscribers(store).await?;
-    removed.topics.retain(|one, _| {
-        one == name || (name == Subscribers::RELAYS && one == Subscribers::WORKERS)
-    });
-    if let Some(schedules) = store.deliveries()?.schedules().filter(|_| removed.is_scheduled(name))
-    {
-        schedules.remove_schedule(name).await?;
-    }
-    removed.topics.values_mut().for_each(Vec::clear);
-    if let Ok(items) = store.items() {
-        for (key, value) in items.list_items(SUBSCRIBERS).await? {
-            if parse(&value).contains_key(name) {
-                items.delete_item(SUBSCRIBERS, &key).await?;
-            }
+    for (key, value) in items.list_items(SUBSCRIBERS).await? {
+        if parse(&value).contains_key(name) {
+            items.delete_item(SUBSCRIBERS, &key).await?;
         }
     }
-    store.deliveries()?.register(&removed, Duration::ZERO).await?;
-    let released = members::release(&*store.deliveries()?, name, removal).await?;
-    Ok((!removed.topics.is_empty(), released))
+    Ok(())
 }
 
 pub(super) fn is_old_worker(relay: &LiveRelay) -> bool {
@@ -195,7 +162,8 @@ pub(super) async fn register(setup: &Setup) -> Result<()> {
 
 /// Turns the copies into deliveries. It can be repeated, and several workers can do it at once.
 async fn convert(setup: &Setup) -> Result<()> {
-    let (items, all) = (setup.store.items()?, subscribers(&setup.store).await?);
+    let items = setup.store.items()?;
+    let all = all_subscribers(&setup.store).await?;
     setup.deliveries.register(&all, Duration::MAX).await?;
     fan_out(setup, &all, |one| split_subscriber(&one.status.topic).is_some()).await?;
     // Messages that are held or retrying come next, since a relay would read later messages of their keys first.
