@@ -124,7 +124,7 @@ pub(crate) struct CreateArguments {
     /// Query that returns lost acknowledgements as (member, ok, error, result)
     #[arg(long, value_name = "QUERY", conflicts_with = "probe_keys")]
     pub(crate) probe_sql: Option<String>,
-    /// Prefix of files that mark members as done, such as folder:acks/batch-7/
+    /// Prefix of files that mark members as done, such as folder:acks/upload-7/
     #[arg(long, value_name = "PREFIX")]
     pub(crate) probe_keys: Option<String>,
 }

@@ -126,7 +126,7 @@ fn invalid_order_is_refused_in_json_and_changes_nothing() {
         ("POST", "/orders", &large, 413),
         ("GET", "/orders", b"", 405),
         ("GET", "/orders/none", b"", 404),
-        ("POST", "/batches", br#"{"documents":0}"#, 400),
+        ("POST", "/uploads", br#"{"documents":0}"#, 400),
         ("POST", "/batches", br#"{"documents":10001}"#, 400),
         ("POST", "/batches", br#"{"document":1}"#, 400),
         ("POST", "/batches", br#"{"deadline_s":0}"#, 400),

@@ -27,7 +27,7 @@ pub(crate) const CALLBACK: &str = "callback";
 const DOCUMENTS_DEFAULT: u32 = 1_000;
 const DOCUMENTS_MAX: u32 = 10_000;
 const DEADLINE_S_DEFAULT: u64 = 30;
-const OPERATION: &str = "sending a batch";
+const OPERATION: &str = "sending an upload";
 
 /// The request for a batch.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
@@ -97,7 +97,7 @@ pub(super) fn send(
         return Err(Error::invalid(OPERATION, why));
     }
     let deadline = Duration::from_secs(asked.deadline_s.unwrap_or(DEADLINE_S_DEFAULT));
-    let batch = Batch { id: format!("batch-{}", &secret::random_text()?[..12]), documents };
+    let batch = Batch { id: format!("upload-{}", &secret::random_text()?[..12]), documents };
     let members: Vec<MemberName> =
         (1..=documents).map(|number| MemberName::new(name(number))).collect::<Result<_>>()?;
 

@@ -168,7 +168,7 @@ impl Writer {
     }
 
     fn send_batch(&mut self, asked: NewBatch, signer: &Signer) -> Result<Batch> {
-        self.commit("sending a batch", |transaction| batch::send(transaction, signer, asked))
+        self.commit("sending an upload", |transaction| batch::send(transaction, signer, asked))
     }
 
     fn start_import(&mut self) -> Result<String> {

@@ -34,6 +34,8 @@ pub(super) fn routes(metrics: Arc<Metrics>, urls: Value) -> Router {
         .route("/orders", post(place))
         .route("/orders/{id}", get(find))
         .route("/imports", post(start_import))
+        .route("/uploads", post(send_batch))
+        // The released path of the same request.
         .route("/batches", post(send_batch))
         .route("/batches/{id}", get(batch))
         .method_not_allowed_fallback(wrong_method)
@@ -143,7 +145,7 @@ async fn send_batch(
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
     let asked: NewBatch =
-        read(body, "a batch", r#"{"documents":1000,"deadline_s":30}, all fields are optional"#)?;
+        read(body, "an upload", r#"{"documents":1000,"deadline_s":30}, all fields are optional"#)?;
     let batch = app.metrics.send_batch(asked).await?;
     let place = format!("/batches/{}", batch.id);
     Ok((StatusCode::CREATED, [("location", place)], Json(batch)).into_response())

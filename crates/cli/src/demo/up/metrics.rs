@@ -224,7 +224,7 @@ fn line(now: &Snapshot, before: &Snapshot, seconds: f64) -> String {
     );
     if now.scripts_batches > 0 {
         let (ended, batches) = (grouped(now.scripts_ended), grouped(now.scripts_batches));
-        let noun = plural(now.scripts_batches, "batch", "batches");
+        let noun = plural(now.scripts_batches, "upload", "uploads");
         text.push_str(&format!("  scripts {ended} of {batches} {noun}"));
     }
     for (name, count) in [

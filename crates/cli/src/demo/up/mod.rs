@@ -266,7 +266,7 @@ impl Endpoint<'_> {
              load     {load}\n\
              try      curl -d '{{\"customer\":\"you\",\"item\":\"tea\",\"quantity\":2}}' {url}/orders\n\
              batch    curl -X POST {url}/imports\n\
-             partner  curl -d '{{\"documents\":1000}}' {url}/batches\n\
+             partner  curl -d '{{\"documents\":1000}}' {url}/uploads\n\
              check    kill -9 {pid}, restart, then run: sendoff verify{}\n\
              stop     Ctrl-C\n",
             self.data_flag()

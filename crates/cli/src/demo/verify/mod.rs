@@ -146,7 +146,7 @@ fn scripted_text(scripted: &ScriptCheck) -> String {
         return String::new();
     }
     [
-        ("by scripts", scripted.ordered, "batches submitted to the tenant's scripts"),
+        ("by scripts", scripted.ordered, "uploads submitted to the tenant's scripts"),
         ("ended", scripted.ended, "finished, continuation handled"),
         ("under way", scripted.under_way, "in the host's outbox or waiting for the partner"),
         ("lost", scripted.lost, "missing orders, documents, replies or continuations"),

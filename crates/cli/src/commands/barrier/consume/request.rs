@@ -26,7 +26,7 @@ impl Request {
     pub(super) fn parse(tenant: &str, body: &[u8]) -> Result<Self, String> {
         let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
         let (Destination { barrier, epoch }, ack) = split(body).map_err(|error| {
-            format!(r#"{}; send {{"barrier":"batch-7","member":"a.xml"}}"#, misread(&error))
+            format!(r#"{}; send {{"barrier":"upload-7","member":"a.xml"}}"#, misread(&error))
         })?;
         Ok(Self {
             barrier: BarrierId::of_tenant(tenant, barrier).map_err(|error| error.to_string())?,

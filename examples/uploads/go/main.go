@@ -19,7 +19,7 @@ func (p printer) serve(port string) error {
 	if err != nil {
 		return err
 	}
-	http.Handle("/", p.client.Webhook("batches", verifier, p.apply))
+	http.Handle("/", p.client.Webhook("uploads", verifier, p.apply))
 	server := http.Server{Addr: "127.0.0.1:" + port, ReadTimeout: time.Minute}
 	return server.ListenAndServe()
 }
@@ -37,7 +37,7 @@ func main() {
 	case len(arguments) == 2 && arguments[0] == "serve":
 		err = p.serve(arguments[1])
 	default:
-		log.Fatal("usage: batches send BATCH DOCUMENT... | serve PORT")
+		log.Fatal("usage: uploads send UPLOAD DOCUMENT... | serve PORT")
 	}
 	if err != nil {
 		log.Fatal(err)

@@ -15,12 +15,12 @@ final class Main {
     public static void main(String[] arguments) throws IOException, SQLException {
         if (arguments.length >= 2 && arguments[0].equals("send")) {
             try (var db = connect()) {
-                new Batches(db).send(arguments[1], Arrays.asList(arguments).subList(2, arguments.length));
+                new Uploads(db).send(arguments[1], Arrays.asList(arguments).subList(2, arguments.length));
             }
         } else if (arguments.length == 2 && arguments[0].equals("serve")) {
             serve(Integer.parseInt(arguments[1]));
         } else {
-            System.err.println("usage: Main send BATCH DOCUMENT... | serve PORT");
+            System.err.println("usage: Main send UPLOAD DOCUMENT... | serve PORT");
             System.exit(1);
         }
     }
@@ -46,7 +46,7 @@ final class Main {
         try {
             return webhooks.receive(request.getRequestHeaders(), request.getRequestBody(), message -> {
                 try (var db = connect()) {
-                    new Batches(db).handle(message);
+                    new Uploads(db).handle(message);
                 }
             });
         } catch (SQLException | SendoffException error) {

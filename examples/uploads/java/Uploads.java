@@ -9,24 +9,24 @@ import sendoff.Plan;
 import sendoff.Sendoff;
 import sendoff.SendoffException;
 
-/** Sends a batch of documents, prints each once, and writes a report when all are done. */
-final class Batches {
+/** Sends an upload of documents, prints each once, and writes a report when all are done. */
+final class Uploads {
     private final Connection db;
     private final Sendoff sendoff;
 
-    Batches(Connection db) {
+    Uploads(Connection db) {
         this.db = db;
-        sendoff = Sendoff.on(db, "batches");
+        sendoff = Sendoff.on(db, "uploads");
     }
 
-    /** Commits the batch, its barrier and one message per document, or nothing. */
-    void send(String batch, List<String> documents) throws SQLException {
+    /** Commits the upload, its barrier and one message per document, or nothing. */
+    void send(String upload, List<String> documents) throws SQLException {
         db.setAutoCommit(false);
         try {
-            update("INSERT INTO batches VALUES (?)", batch);
-            sendoff.barrier(batch).create(documents, new Plan().continueWith("batches.done").continueAfter(Duration.ofHours(1)));
+            update("INSERT INTO uploads VALUES (?)", upload);
+            sendoff.barrier(upload).create(documents, new Plan().continueWith("uploads.done").continueAfter(Duration.ofHours(1)));
             for (String document : documents) {
-                String body = json("jsonb_build_object('batch', ?, 'document', ?)", batch, document);
+                String body = json("jsonb_build_object('upload', ?, 'document', ?)", upload, document);
                 sendoff.send(Message.to("documents.sent").key(document).json(body));
             }
             db.commit();
@@ -38,7 +38,7 @@ final class Batches {
     /** Applies a message once, and rejects it if no retry can help. */
     void handle(Message message) throws SQLException {
         try {
-            sendoff.handle("batches", message, this::apply);
+            sendoff.handle("uploads", message, this::apply);
         } catch (SQLException error) {
             if (String.valueOf(error.getSQLState()).matches("2[23]...")) throw SendoffException.reject("bad data");
             throw error;
@@ -50,17 +50,17 @@ final class Batches {
     private void apply(Message message) throws SQLException {
         switch (message.topic()) {
             case "documents.sent" -> {
-                String batch = field(message, "batch"), document = field(message, "document");
-                update("INSERT INTO printed VALUES (?, ?)", batch, document);
-                sendoff.barrier(batch).ack(document, Outcome.success());
+                String upload = field(message, "upload"), document = field(message, "document");
+                update("INSERT INTO printed VALUES (?, ?)", upload, document);
+                sendoff.barrier(upload).ack(document, Outcome.success());
             }
-            case "batches.done" -> {
-                String batch = field(message, "barrier");
-                var results = sendoff.barrier(batch).results();
-                // If the batch was reopened, another continuation follows.
-                if (sendoff.barrier(batch).epoch() != Integer.parseInt(field(message, "epoch"))) return;
+            case "uploads.done" -> {
+                String upload = field(message, "barrier");
+                var results = sendoff.barrier(upload).results();
+                // If the upload was reopened, another continuation follows.
+                if (sendoff.barrier(upload).epoch() != Integer.parseInt(field(message, "epoch"))) return;
                 for (var result : results) {
-                    update("INSERT INTO reports VALUES (?, ?, ?)", batch, result.member(), result.status());
+                    update("INSERT INTO reports VALUES (?, ?, ?)", upload, result.member(), result.status());
                 }
             }
             default -> throw SendoffException.reject("unknown topic");

@@ -1,4 +1,4 @@
-module batches
+module uploads
 
 go 1.25.0
 
