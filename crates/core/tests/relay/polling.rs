@@ -226,7 +226,7 @@ async fn fetches_are_batched_at_a_low_rate_while_the_database_is_congested() {
     }
 
     // Back to back, the slow fetches would number 333.
-    assert!(matches!(fetches[..], [900.., ..150, 700..]), "{fetches:?}");
+    assert!(fetches[0] >= 900 && fetches[1] < 150 && fetches[2] >= 700, "{fetches:?}");
 }
 
 #[tokio::test(start_paused = true)]
