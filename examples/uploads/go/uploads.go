@@ -36,7 +36,7 @@ func (p printer) send(ctx context.Context, tx pgx.Tx, upload string, documents [
 func (p printer) apply(ctx context.Context, tx pgx.Tx, d *sendoff.Delivery) error {
 	var body struct {
 		Upload, Document, Barrier string
-		Epoch                    int
+		Epoch                     int
 	}
 	err := d.Decode(&body)
 	switch {
