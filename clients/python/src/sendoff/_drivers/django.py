@@ -5,9 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext
 from typing import Any
 
-from .base import (
-    Database,
-)
+from .base import Database
 
 
 class Django(Database):

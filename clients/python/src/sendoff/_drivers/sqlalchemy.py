@@ -8,12 +8,7 @@ from typing import Any
 from .._autocommit import Autocommit
 from .._listeners import CommittedObjects, connections_begun, intercepted
 from .._routing import session_binds, writing_bind
-from .base import (
-    Database,
-    Row,
-    dialect_named,
-    number_placeholders,
-)
+from .base import Database, Row, dialect_named, number_placeholders
 from .coroutines import resolve
 
 
