@@ -126,7 +126,7 @@ fn log(report: &Report, target: &str, quarantine: &str) {
             bound,
             target_address = target,
             "{}",
-            advice(*alert)
+            advice(*alert, quarantine)
         ),
         Report::Recovered { alert } => {
             tracing::info!(event = "recovered", alert = alert.as_str(), "alert cleared")
@@ -226,13 +226,14 @@ fn quarantined(
     );
 }
 
-fn advice(alert: Alert) -> &'static str {
+fn advice(alert: Alert, quarantine: &str) -> String {
     match alert {
-        Alert::Held => "many messages are held: `sendoff status` names what they wait for",
+        Alert::Held => "many messages are held: `sendoff status` names what they wait for".into(),
         Alert::Quarantined => {
-            "messages are quarantined: see `sendoff messages list --state quarantined`, fix the cause, requeue"
+            format!("messages are quarantined: see `{quarantine}`, fix the cause, requeue")
         }
-        _ => "many messages are due: check whether the target is down or too slow, or add a relay",
+        _ => "many messages are due: check whether the target is down or too slow, or add a relay"
+            .into(),
     }
 }
 

@@ -68,6 +68,11 @@ fn killed_in_the_middle_and_started_again_it_loses_nothing() {
         let handlers = &verify(&folder)["handlers"];
         handlers["billed"] == committed && handlers["imports"] == 1
     });
+    assert_eq!(up.metrics()["quarantined"], 1, "the import's failing row");
+    assert_eq!(request(up.port(), "GET", "/status", b"").1["quarantined"], 1);
+    until("the alert names the store", || up.process.err().contains("quarantined --store sqlite:"));
+    assert!(!up.process.err().contains("shop.db is missing"));
+
     let last = up.stop();
     assert_eq!(last["event"], "stopped");
     assert_eq!(last["figures"]["pending"], 0, "{last}");
@@ -107,6 +112,11 @@ fn an_order_over_http_is_recorded_and_delivered_and_a_rejected_one_never_leaves(
     let text = folder.read("sendoff-data/delivered.jsonl");
     assert_eq!(text.lines().count(), 2);
     assert!(text.contains(id) && !text.contains(rejected), "{text}");
+
+    std::fs::remove_file(folder.path("sendoff-data/shop.db")).unwrap();
+    let up = Up::start(&folder, &["--port", "0", "--rate", "0"]);
+    until("it warns of the stale deliveries", || up.process.err().contains("shop.db is missing"));
+    up.stop();
 }
 
 #[test]

@@ -57,6 +57,19 @@ impl DataFolder {
             .advice("run `sendoff up` first, or give its folder with --data"))
     }
 
+    /// Warns if the deliveries of an earlier demo remain without their orders.
+    pub(crate) fn warn_of_missing_database(&self) {
+        let has_deliveries = self.delivered().metadata().is_ok_and(|file| file.len() > 0);
+
+        if has_deliveries && !self.database().exists() {
+            tracing::warn!(
+                folder = %self.0.display(),
+                "shop.db is missing, so `sendoff verify` will reject the earlier orders in \
+                 delivered.jsonl; delete the whole data folder to start over"
+            );
+        }
+    }
+
     pub(crate) fn path(&self) -> &Path {
         &self.0
     }

@@ -50,12 +50,14 @@ pub(super) struct Snapshot {
     pub(super) rolled_back_now: u64,
     /// Orders of this run that could not be recorded.
     pub(super) failed_now: u64,
-    /// Messages delivered to the file, across all runs.
+    /// Messages of every topic delivered to the file, across all runs.
     pub(super) delivered: u64,
+    /// Messages in the outbox, without the subscribers' deliveries.
     pub(super) pending: u64,
     /// Messages behind an earlier one of the same customer.
     pub(super) held: u64,
     pub(super) paused: u64,
+    /// Messages and deliveries, as in `sendoff status`.
     pub(super) quarantined: u64,
     /// The age of the oldest due message.
     pub(super) lag_ms: u64,
@@ -125,8 +127,9 @@ impl Metrics {
         Ok(Some((order, statuses)))
     }
 
+    /// Returns the counts of `sendoff status`, which include the subscribers' deliveries.
     pub(super) async fn stats(&self) -> Result<Stats> {
-        self.store.stats().await
+        self.store.clone().into_store().admin().stats().await
     }
 
     fn count_delivered(&self) -> Result<u64> {
@@ -141,6 +144,7 @@ impl Metrics {
 
     pub(super) async fn read(&self) -> Result<Snapshot> {
         let stats = self.store.stats().await?;
+        let with_deliveries = self.stats().await?;
         let committed_now = self.committed.load(Ordering::Relaxed);
         let (scripts_batches, scripts_ended) = self.scripts.read();
         Ok(Snapshot {
@@ -152,7 +156,7 @@ impl Metrics {
             pending: stats.pending,
             held: stats.held,
             paused: stats.paused,
-            quarantined: stats.quarantined,
+            quarantined: with_deliveries.quarantined,
             lag_ms: stats.oldest_due_ms.unwrap_or(0),
             scripts_batches,
             scripts_ended,
@@ -213,7 +217,7 @@ fn line(now: &Snapshot, before: &Snapshot, seconds: f64) -> String {
         f64::from(done) / seconds.max(0.001)
     };
     let mut text = format!(
-        "orders {} ({:.0}/s)  delivered {} ({:.0}/s)  pending {}  lag {}  rolled back {}",
+        "orders {} ({:.0}/s)  messages {} ({:.0}/s)  outbox {}  lag {}  rolled back {}",
         grouped(now.committed),
         rate(now.committed, before.committed),
         grouped(now.delivered),
@@ -230,7 +234,7 @@ fn line(now: &Snapshot, before: &Snapshot, seconds: f64) -> String {
     for (name, count) in [
         ("held", now.held),
         ("paused", now.paused),
-        ("QUARANTINED", now.quarantined),
+        ("quarantined", now.quarantined),
         ("not recorded", now.failed_now),
     ] {
         if count > 0 {

@@ -34,7 +34,7 @@ use crate::demo::shop::{DataFolder, Shop};
 use crate::exit::{CommandResult, Exit, Failure};
 use crate::log;
 use crate::loopback;
-use crate::output::{Format, counted, grouped, more_counts};
+use crate::output::{Format, counted, grouped, more_counts, plural};
 use crate::stop::Stop;
 use crate::store::quoted;
 
@@ -61,6 +61,7 @@ pub(crate) async fn run(
     let folder = DataFolder::make(&arguments.data)?;
     // Open this first: its lock detects another `up` in the same directory.
     let publisher = Arc::new(FaultyTarget::new(FilePublisher::open(folder.delivered())?));
+    folder.warn_of_missing_database();
     let store = open_store(configuration, &folder).await?;
     let listener = loopback::on(arguments.port).await?;
     let wake = Wake::new();
@@ -93,10 +94,12 @@ pub(crate) async fn run(
     let api = api.monitor(monitor.clone()).public_metrics();
     let api = api.request_timeout(bounds.request_timeout).router()?;
 
+    let address = format!("sqlite:{}", folder.database().display());
+    let quarantine = format!("{} --store {}", log::QUARANTINE, quoted(&address));
     let relay = Relay::builder(store.clone(), publisher.clone())
         .settings(settings)
         .wake(wake)
-        .report(log::reports(publisher.address(), log::QUARANTINE))
+        .report(log::reports(publisher.address(), &quarantine))
         .build()?;
     monitor.watch(&relay, publisher.address());
     let worker = tokio::spawn(subscribers::run(worker, relay.readiness(), stop.clone()));
@@ -266,9 +269,10 @@ impl Endpoint<'_> {
              load     {load}\n\
              try      curl -d '{{\"customer\":\"you\",\"item\":\"tea\",\"quantity\":2}}' {url}/orders\n\
              batch    curl -X POST {url}/imports\n\
+             note     one row of each import is quarantined on purpose, until you retry the batch\n\
              partner  curl -d '{{\"documents\":1000}}' {url}/uploads\n\
              check    kill -9 {pid}, restart, then run: sendoff verify{}\n\
-             stop     Ctrl-C\n",
+             stop     Ctrl-C; delete the data folder to start over\n",
             self.data_flag()
         ));
         format.answer(
@@ -300,12 +304,15 @@ impl Endpoint<'_> {
             0 => String::new(),
             count => format!(", {} paused (`sendoff pauses`)", grouped(count)),
         };
-        let delivered =
-            format!("delivered ({} in this run)", grouped(last.delivered - first.delivered));
+        let messages = plural(last.delivered, "message", "messages");
+        let delivered = format!(
+            "{messages} delivered ({} in this run)",
+            grouped(last.delivered - first.delivered)
+        );
         let more = more_counts(&[
             (last.rolled_back_now, "rolled back on purpose"),
             (last.delivered, &delivered),
-            (last.pending, "pending"),
+            (last.pending, "in the outbox"),
         ]);
         let text = format!(
             "stopped: {} committed ({} in this run){more}{paused}\ncheck with: sendoff verify{}\n",

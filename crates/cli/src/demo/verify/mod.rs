@@ -79,7 +79,7 @@ fn text(answer: &Answer<'_>) -> String {
     row("delivered", report.delivered, "found in delivered.jsonl");
     row("pending", report.pending, "still in the outbox, waiting for the relay");
     row("held", report.held, "waiting behind an earlier order of the same customer");
-    row("quarantined", report.quarantined, "could not be published");
+    row("quarantined", report.quarantined, "orders that could not be published");
     row("lost", report.lost, "committed, but neither delivered nor in the outbox");
     row("unknown", report.unknown, "delivered but never committed");
     row(
