@@ -62,13 +62,17 @@ impl Service {
         Ok(!matches!(has_probe, Ok(Some(false))))
     }
 
-    /// Whether an ended barrier's members are, or were, messages.
-    pub(crate) async fn is_batch(&self, id: &BarrierId) -> Result<bool> {
+    /// Whether the barrier's members are, or were, messages.
+    pub(crate) async fn is_batch(&self, id: &BarrierId, status: &Status) -> Result<bool> {
         if self.read(why::is_batch(self.store()?, id)).await? {
             return Ok(true);
         }
 
-        for which in [Which::Missing, Which::Pending] {
+        for (which, count) in [(Which::Missing, status.missing), (Which::Pending, status.pending)] {
+            if count == 0 {
+                continue;
+            }
+
             let page = Page { id: id.clone(), which, after: None, limit: 5, only: None };
             let unresolved = self.members(&page).await?;
             if unresolved.members.iter().any(|result| result.late.is_some())

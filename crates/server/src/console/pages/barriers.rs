@@ -92,7 +92,10 @@ async fn detail(context: &Context, id: BarrierId) -> Result<Markup> {
     let is_open = barrier.state == BarrierState::Open;
     let can_reconcile =
         is_open && context.is_operator() && context.service.may_have_probe(&id).await?;
-    let is_batch = context.is_operator() && context.service.is_batch(&id).await?;
+
+    let has_batch_actions =
+        context.is_operator() && barrier.pending + barrier.missing + barrier.failed > 0;
+    let is_batch = has_batch_actions && context.service.is_batch(&id, barrier).await?;
     let is_ended_batch = is_batch && barrier.complete && !diagnosis.skips_members;
     // A cancelled or ended batch can still have running handlers.
     let can_abort = is_batch && barrier.pending + barrier.missing > 0;
