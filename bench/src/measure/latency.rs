@@ -87,7 +87,8 @@ pub(crate) async fn measure(env: &Environment, budget: &Budget) -> Result<Answer
         env.sample_disk()?;
 
         let saturated = Schedule::saturated(budget.pick(2_000, 10_000));
-        let (_, commits) = run(env, Hint::InProcess, &saturated).await?;
+        let (_, commits) =
+            run(env, Hint::InProcess, &saturated).await.during("finding the capacity")?;
         let capacity_per_s = capacity::commit_rate(&commits).round();
         capacities.push(capacity_per_s);
         let gap = capacity::offered_gap(capacity_per_s);
@@ -100,7 +101,7 @@ pub(crate) async fn measure(env: &Environment, budget: &Budget) -> Result<Answer
                 Traffic::Quiet => Schedule::random(QUIET_PER_S, time(5_000, 20_000)),
             };
 
-            let (stamps, mut commits) = run(env, entry.hint, &schedule).await?;
+            let (stamps, mut commits) = run(env, entry.hint, &schedule).await.during(entry.name)?;
             commits.retain(|commit| schedule.offset(commit.number) >= WARM_UP);
             let latencies = stamps.latencies(&commits)?;
             log_progress(&format!("{}: {latencies:?}", entry.name));

@@ -44,10 +44,10 @@ impl Report {
         turns.filter_map(|turn| turn.get(figure).copied()).collect()
     }
 
-    fn peak_mib(&self, is_debezium: bool) -> f64 {
+    fn peak_mib(&self, is_debezium: bool) -> Option<f64> {
         let side = self.0.iter().filter(|((_, kind), _)| (*kind == Kind::Debezium) == is_debezium);
         let peaks = side.flat_map(|(_, turns)| turns).filter_map(|turn| turn.get("peak_mib"));
-        peaks.copied().fold(0.0, f64::max)
+        peaks.copied().reduce(f64::max)
     }
 
     pub(super) fn answer(&self, rounds: usize) -> Answer {
@@ -74,17 +74,17 @@ impl Report {
             let sides = [kind, Kind::Debezium].map(|kind| self.values(work, kind, figure));
             (format!("{work}_{}_{figure}", kind.name()), sides, bound)
         });
-        let peaks = [false, true].map(|is_debezium| vec![self.peak_mib(is_debezium)]);
+        let peaks = [false, true].map(|is_debezium| Vec::from_iter(self.peak_mib(is_debezium)));
         let memory = ("peak_mib".to_owned(), peaks, MEMORY_RATIO_MAX);
         let mut targets = Table::new(&["figure", "Sendoff", "Debezium", "ratio", "target", "met"]);
         for (name, [ours, theirs], bound) in figures.into_iter().chain([memory]) {
             let ratios = Vec::from_iter(ours.iter().zip(&theirs).map(|(a, b)| ratio(*a, *b)));
-            let times = median(ratios.clone());
             // Left out by `--only`, or without a valid round.
-            if times == 0.0 {
+            if ratios.is_empty() {
                 continue;
             }
 
+            let times = median(ratios.clone());
             let is_rate = name.ends_with("per_s");
             let is_met = if is_rate { times >= bound } else { times <= bound };
             let shown = |value| if is_rate { thousands(value) } else { tenth(value).to_string() };
