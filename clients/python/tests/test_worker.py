@@ -289,6 +289,16 @@ def test_a_failure_to_connect_costs_no_attempt(driver, store):
     assert (failures, store.effects()) == ([], [1])
 
 
+def test_a_missing_sqlite_file_is_reported_where_its_folder_is(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+    for url in [f"sqlite://{tmp_path}/missing.db", "sqlite:///missing.db"]:
+        worker = sendoff.Worker(lambda: sqlite3.connect("other.db", check_same_thread=False), store=url)
+        worker.subscribe("billing", "t", lambda *_: None)
+        with pytest.raises(sendoff.SendoffError, match=f"sqlite:{tmp_path}/missing.db"):
+            worker.start()
+
+
 @among(SQLITE, *[drivers.PLAIN[0], ASYNC] * drivers.FULL)
 @pytest.mark.parametrize("finishes", [True, False], ids=["finishes", "hangs"])
 def test_stop_waits_for_handlers_within_its_limit(driver, store, worker, finishes):

@@ -114,5 +114,11 @@ def _without_driver(url: str) -> str:
         return url
     # After three slashes, SQLAlchemy reads a relative path and the binary an absolute one.
     path = url.removeprefix("sqlite:///").partition("?")[0]
-    is_absolute = not os.path.exists(path) and os.path.exists(f"/{path}")
+    is_file_at_root = not os.path.exists(path) and os.path.exists(f"/{path}")
+
+    # A file that does not exist yet belongs where its folder is.
+    folder = os.path.dirname(path)
+    is_folder_at_root = not os.path.isdir(folder or ".") and os.path.isdir(f"/{folder}")
+
+    is_absolute = is_file_at_root or is_folder_at_root
     return "sqlite:" + os.path.abspath(f"/{path}" if is_absolute else path)
