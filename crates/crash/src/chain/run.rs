@@ -110,8 +110,13 @@ async fn order(url: String, stop: Arc<AtomicBool>) -> io::Result<Vec<Transfer>> 
 }
 
 async fn order_one(client: &mut Client, n: u64) -> Result<(), tokio_postgres::Error> {
-    let account = || i32::try_from(fastrand::u32(..ACCOUNTS)).unwrap_or(0);
-    let (payer, payee, amount) = (account(), account(), fastrand::i64(1..100));
+    // A transfer to its own payer would leave every balance right, however often it was applied.
+    let payer = fastrand::u32(..ACCOUNTS);
+    let payee = (payer + fastrand::u32(1..ACCOUNTS)) % ACCOUNTS;
+    let payer = payer.cast_signed();
+    let payee = payee.cast_signed();
+    let amount = fastrand::i64(1..100);
+
     let id = format!("{n:08}");
     let mut transaction = client.transaction().await?;
     let insert = "INSERT INTO transfers VALUES ($1, $2, $3, $4)";
@@ -261,6 +266,7 @@ impl Environment {
             let complete = last.lost == 0 && last.without_receipt == 0;
             // Duplicates may arrive a little later.
             let enough = match broken {
+                Broken::NoInbox if last.twice == 0 => TIMEOUT,
                 _ if complete => IDLE_TIMEOUT / 3,
                 Broken::No => TIMEOUT,
                 Broken::NoInbox | Broken::AckFirst => IDLE_TIMEOUT,
