@@ -133,6 +133,53 @@ async fn the_backlog_has_pending_and_unread_entries() {
 }
 
 #[tokio::test]
+async fn entries_that_were_trimmed_unread_are_counted_once() {
+    let (server, url) = filled(9);
+    take(&subscribe(&url), 2).await;
+
+    run(&server, "XTRIM t MINID 6");
+    let restarted = subscribe(&url);
+    assert_eq!(seen(&take(&restarted, 1).await), [("6-0", 1)]);
+    assert_eq!(restarted.backlog().await.unwrap().deleted, 3);
+
+    // This trims only what was read.
+    run(&server, "XTRIM t MINID 7");
+    take(&restarted, 1).await;
+    assert_eq!(restarted.backlog().await.unwrap().deleted, 3);
+
+    run(&server, "XTRIM t MINID 9");
+    take(&restarted, 1).await;
+    assert_eq!(restarted.backlog().await.unwrap().deleted, 4);
+}
+
+#[tokio::test]
+async fn a_restart_of_the_server_shows_neither_as_lag_nor_as_deleted_entries() {
+    let (mut server, url) = filled(5);
+    let first = subscribe(&url);
+    let mut deliveries = take(&first, 1).await;
+
+    // Only a snapshot keeps the group's count of reads on Redis 7.0.
+    run(&server, "BGREWRITEAOF");
+    let is_rewritten = |info: String| info.contains("aof_rewrite_in_progress:0");
+    until(async || is_rewritten(query(&server, "INFO persistence"))).await;
+
+    deliveries.extend(take(&first, 4).await);
+    for delivery in &deliveries {
+        first.acknowledge(&delivery.receipt).await.unwrap();
+    }
+    assert_eq!(first.outstanding().await.unwrap().messages, 0);
+    server.restart().unwrap();
+
+    let second = subscribe(&url);
+    assert!(second.next(1).await.unwrap().is_empty());
+    assert_eq!(second.backlog().await.unwrap().messages, Some(0));
+
+    run(&server, "XADD t MAXLEN 1 6-0 body x");
+    take(&second, 1).await;
+    assert_eq!(second.backlog().await.unwrap().deleted, 0);
+}
+
+#[tokio::test]
 async fn a_field_can_give_another_producers_id() {
     let (server, url) = filled(0);
     run(&server, "XADD t 1-0 body x event 7");

@@ -5,7 +5,8 @@ local count, pending_max = tonumber(ARGV[5]), tonumber(ARGV[6])
 -- This changes nothing, but after its first write a script may allocate even at maxmemory.
 if list and redis.call('EXISTS', list) == 1 then redis.call('LTRIM', list, 0, -1) end
 
-local before, pending = join()
+local before, pending, info = join()
+local deleted = list and 0 or take_deleted(info)
 local after, entries = before, {}
 
 if cursor ~= '' then
@@ -30,4 +31,4 @@ if room > 0 then
         after = entry[1]
     end
 end
-return { before, after, cursor, pending, entries }
+return { before, after, cursor, pending, deleted, entries }

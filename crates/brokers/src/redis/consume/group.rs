@@ -17,7 +17,8 @@ const CONSUMER: &str = "sendoff";
 /// No new entries are read while the group has this many pending.
 pub(super) const PENDING_MAX: u64 = 100_000;
 
-const FETCH: &str = concat!(include_str!("group.lua"), include_str!("fetch.lua"));
+const FETCH: &str =
+    concat!(include_str!("group.lua"), include_str!("deleted.lua"), include_str!("fetch.lua"));
 const BACKLOG: &str = concat!(include_str!("group.lua"), include_str!("backlog.lua"));
 const OUTSTANDING: &str = concat!(
     include_str!("group.lua"),

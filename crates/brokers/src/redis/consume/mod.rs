@@ -32,6 +32,8 @@ pub struct RedisSubscription {
     has_gap: AtomicBool,
     /// The highest position delivered, to notice a server that has lost writes.
     highest: AtomicU64,
+    /// A copy of the reader's count, because a fetch keeps the reader locked.
+    deleted: AtomicU64,
 }
 
 impl RedisSubscription {
@@ -49,6 +51,7 @@ impl RedisSubscription {
             control: OnceLock::new(),
             has_gap: AtomicBool::new(false),
             highest: AtomicU64::new(0),
+            deleted: AtomicU64::new(0),
         })
     }
 
@@ -94,9 +97,12 @@ impl Subscription for RedisSubscription {
             });
             reader = filled.await.map_err(|_| self.stopped())?;
         }
+
+        self.deleted.store(reader.deleted, Ordering::Relaxed);
         if let Some(error) = reader.error.take() {
             return Err(error);
         }
+
         self.has_gap.fetch_or(std::mem::take(&mut reader.has_gap), Ordering::Relaxed);
         let count = reader.buffer.len().min(if max == 0 { usize::MAX } else { max });
         let deliveries: Vec<_> = reader.buffer.drain(..count).collect();
@@ -146,7 +152,10 @@ impl Subscription for RedisSubscription {
 
     async fn backlog(&self) -> Result<BrokerBacklog> {
         let messages: Option<u64> = self.query(self.group.backlog()).await?;
-        Ok(messages.map(BrokerBacklog::of).unwrap_or_default())
+
+        let mut backlog = messages.map(BrokerBacklog::of).unwrap_or_default();
+        backlog.deleted = self.deleted.load(Ordering::Relaxed);
+        Ok(backlog)
     }
 
     async fn release(&self) -> Result<()> {

@@ -23,6 +23,10 @@ const BYTES_TARGET: usize = 8 << 20;
 /// The id, the delivery count, and the fields unless the entry was deleted.
 type Entry = (String, u64, Option<Vec<Vec<u8>>>);
 
+/// The last delivered id before and after a fetch, the next cursor, the numbers of pending and of
+/// deleted entries, and the entries.
+type Fetched = (String, String, String, u64, u64, Vec<redis::Value>);
+
 #[derive(Debug)]
 pub(super) struct Reader {
     group: Arc<Group>,
@@ -38,6 +42,8 @@ pub(super) struct Reader {
     pub(super) error: Option<Error>,
     /// Entries were delivered that the consumer has not seen.
     pub(super) has_gap: bool,
+    /// The number of entries that were deleted unread.
+    pub(super) deleted: u64,
 }
 
 impl Reader {
@@ -53,6 +59,7 @@ impl Reader {
             buffer: VecDeque::new(),
             error: None,
             has_gap: false,
+            deleted: 0,
         }
     }
 
@@ -78,12 +85,15 @@ impl Reader {
         if self.cursor.is_empty() && Instant::now() >= self.next_pass {
             self.cursor.push('-');
         }
-        let (before, after, cursor, pending, entries): (String, String, String, u64, Vec<_>) =
+
+        let (before, after, cursor, pending, deleted, entries): Fetched =
             connection.query(&self.group.fetch(&self.cursor, count)).await?;
+        self.deleted += deleted;
         if !std::mem::replace(&mut self.cursor, cursor).is_empty() {
             self.next_pass = Instant::now() + POLL;
         }
         self.has_gap |= self.last.replace(after.clone()) != Some(before);
+
         if entries.is_empty() && pending >= PENDING_MAX {
             tokio::time::sleep(POLL).await;
         } else if entries.is_empty() {
