@@ -19,6 +19,10 @@ use crate::order::SOURCE;
 
 const DEADLOCK: u16 = 1213;
 
+/// A connection that opens while the server is being killed can miss its reset. MySQL's client
+/// sends nothing before the server's greeting, so it would wait forever.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
 const NEXT_VERSION: &str = "UPDATE key_version SET n = LAST_INSERT_ID(n + 1) WHERE `key` = ?";
 const PLACE: &str = "INSERT INTO orders (id, `key`, version, seed, length) VALUES (?, ?, ?, ?, ?)";
 
@@ -32,10 +36,12 @@ pub(super) fn write(task: &Task, url: &str) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut random = fastrand::Rng::with_seed(task.seed);
     while !task.shared.stopping() {
-        let Ok(connection) = runtime.block_on(connect(url)) else {
+        let connecting = async { tokio::time::timeout(CONNECT_TIMEOUT, connect(url)).await };
+        let Ok(Ok(connection)) = runtime.block_on(connecting) else {
             std::thread::sleep(Duration::from_millis(20));
             continue;
         };
+
         let is_mariadb = connection.server_version().0 >= 10;
         match runtime.block_on(write_on(connection, task, &mut random)) {
             Ok(()) => {}
@@ -95,4 +101,21 @@ async fn place(transaction: &mut Transaction<'_>, placings: &[Placing]) -> Resul
     // An invalid message leaves its order without one, which the comparison reports as lost.
     let messages: Vec<Message> = placings.iter().filter_map(|one| one.message().ok()).collect();
     Outbox::new(SOURCE).send_all(transaction, &messages).await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use crate::writers::{Database, Writers};
+
+    #[test]
+    fn a_writer_stops_although_the_server_never_greets_it() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("mysql://root@{}/shop", listener.local_addr().unwrap());
+        let writers = Writers::start(&Database::MySql(url), 1, 1, 1.0, 0).unwrap();
+        let _silent = listener.accept().unwrap();
+
+        assert_eq!(writers.stop().unwrap().broken, 0);
+    }
 }
