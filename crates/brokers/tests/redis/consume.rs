@@ -153,6 +153,28 @@ async fn entries_that_were_trimmed_unread_are_counted_once() {
 }
 
 #[tokio::test]
+async fn a_deleted_pending_entry_is_counted_unless_the_consumer_waits_for_it() {
+    let (server, url) = filled(2);
+    let subscription = subscribe(&url);
+    take(&subscription, 2).await;
+
+    let delete_oldest = async |id: &str, left: u64| {
+        run(&server, &format!("XCLAIM t g sendoff 0 {id} IDLE 3600000 JUSTID"));
+        run(&server, &format!("XDEL t {id}"));
+        until(async || {
+            assert!(subscription.next(9).await.unwrap().is_empty());
+            subscription.outstanding().await.unwrap().messages == left
+        })
+        .await;
+        subscription.backlog().await.unwrap().deleted
+    };
+
+    assert_eq!(delete_oldest("1-0", 1).await, 0);
+    subscription.release().await.unwrap();
+    assert_eq!(delete_oldest("2-0", 0).await, 1);
+}
+
+#[tokio::test]
 async fn a_restart_of_the_server_shows_neither_as_lag_nor_as_deleted_entries() {
     let (mut server, url) = filled(5);
     let first = subscribe(&url);

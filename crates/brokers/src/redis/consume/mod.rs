@@ -2,6 +2,7 @@
 
 mod control;
 mod group;
+mod losses;
 mod position;
 mod reader;
 
@@ -18,6 +19,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 
 use self::control::Request;
 use self::group::Group;
+use self::losses::Losses;
 use self::reader::Reader;
 use super::reply::{self, Failure};
 use crate::request::reply_to;
@@ -32,8 +34,7 @@ pub struct RedisSubscription {
     has_gap: AtomicBool,
     /// The highest position delivered, to notice a server that has lost writes.
     highest: AtomicU64,
-    /// A copy of the reader's count, because a fetch keeps the reader locked.
-    deleted: AtomicU64,
+    losses: Arc<Losses>,
 }
 
 impl RedisSubscription {
@@ -44,14 +45,17 @@ impl RedisSubscription {
     /// The URL is invalid or names no stream, or one of its TLS files is invalid.
     pub fn new(url: &str, consumer: &ConsumerName) -> Result<Self> {
         let group = Arc::new(Group::new(url, consumer)?);
+        let losses = Arc::new(Losses::default());
+        let reader = Reader::new(Arc::clone(&group), Arc::clone(&losses));
+
         Ok(Self {
             address: group.connector.address.to_string(),
-            reader: Arc::new(Mutex::new(Reader::new(Arc::clone(&group)))),
+            reader: Arc::new(Mutex::new(reader)),
             group,
             control: OnceLock::new(),
             has_gap: AtomicBool::new(false),
             highest: AtomicU64::new(0),
-            deleted: AtomicU64::new(0),
+            losses,
         })
     }
 
@@ -97,8 +101,6 @@ impl Subscription for RedisSubscription {
             });
             reader = filled.await.map_err(|_| self.stopped())?;
         }
-
-        self.deleted.store(reader.deleted, Ordering::Relaxed);
         if let Some(error) = reader.error.take() {
             return Err(error);
         }
@@ -106,8 +108,11 @@ impl Subscription for RedisSubscription {
         self.has_gap.fetch_or(std::mem::take(&mut reader.has_gap), Ordering::Relaxed);
         let count = reader.buffer.len().min(if max == 0 { usize::MAX } else { max });
         let deliveries: Vec<_> = reader.buffer.drain(..count).collect();
-        let highest = deliveries.iter().rev().find_map(|last| position::of(&last.receipt.0));
-        self.highest.fetch_max(highest.unwrap_or(0), Ordering::Relaxed);
+
+        if let Some(last) = deliveries.iter().rev().find_map(|last| position::of(&last.receipt.0)) {
+            self.highest.fetch_max(last, Ordering::Relaxed);
+            self.losses.mark_received(last);
+        }
         Ok(deliveries)
     }
 
@@ -154,11 +159,12 @@ impl Subscription for RedisSubscription {
         let messages: Option<u64> = self.query(self.group.backlog()).await?;
 
         let mut backlog = messages.map(BrokerBacklog::of).unwrap_or_default();
-        backlog.deleted = self.deleted.load(Ordering::Relaxed);
+        backlog.deleted = self.losses.count();
         Ok(backlog)
     }
 
     async fn release(&self) -> Result<()> {
+        self.losses.mark_released();
         self.request(Request::Release).await
     }
 }

@@ -9,6 +9,7 @@ use sendoff_core::{Error, Result};
 use tokio::time::Instant;
 
 use super::group::{Group, PENDING_MAX};
+use super::losses::Losses;
 use super::position;
 use crate::redis::connection::Connection;
 use crate::redis::entry;
@@ -30,6 +31,7 @@ type Fetched = (String, String, String, u64, u64, Vec<redis::Value>);
 #[derive(Debug)]
 pub(super) struct Reader {
     group: Arc<Group>,
+    losses: Arc<Losses>,
     connection: Option<Connection>,
     /// Where the pass over the pending entries continues; empty between passes.
     cursor: String,
@@ -42,14 +44,13 @@ pub(super) struct Reader {
     pub(super) error: Option<Error>,
     /// Entries were delivered that the consumer has not seen.
     pub(super) has_gap: bool,
-    /// The number of entries that were deleted unread.
-    pub(super) deleted: u64,
 }
 
 impl Reader {
-    pub(super) fn new(group: Arc<Group>) -> Self {
+    pub(super) fn new(group: Arc<Group>, losses: Arc<Losses>) -> Self {
         Self {
             group,
+            losses,
             connection: None,
             cursor: String::new(),
             next_pass: Instant::now(),
@@ -59,7 +60,6 @@ impl Reader {
             buffer: VecDeque::new(),
             error: None,
             has_gap: false,
-            deleted: 0,
         }
     }
 
@@ -88,7 +88,7 @@ impl Reader {
 
         let (before, after, cursor, pending, deleted, entries): Fetched =
             connection.query(&self.group.fetch(&self.cursor, count)).await?;
-        self.deleted += deleted;
+        self.losses.add_unread(deleted);
         if !std::mem::replace(&mut self.cursor, cursor).is_empty() {
             self.next_pass = Instant::now() + POLL;
         }
@@ -110,11 +110,13 @@ impl Reader {
         }
         let (key, layout) = (self.group.key.as_str(), self.group.connector.address.layout);
         for (id, delivered, fields) in entries {
+            let packed = position::of(&id);
             let Some(fields) = fields else {
                 tracing::warn!(stream = key, id, "an entry was deleted before it was acknowledged");
+                self.losses.add_pending(packed.unwrap_or(u64::MAX));
                 continue;
             };
-            let packed = position::of(&id);
+
             let defect = packed.is_none().then_some(position::OUT_OF_RANGE);
             let content = entry::decode(layout, (key, &id), fields, defect)?;
             let content = self.group.connector.address.naming.apply_to_source("redis:", content);
