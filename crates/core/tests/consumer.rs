@@ -2,14 +2,14 @@
 #![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
 use std::collections::{BTreeMap, HashSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff_core::consumer::{
-    ConsumerSettings, Delivery, DeliveryContent, Handled, HandlerError, KeyOrder, Outstanding,
-    Receipt, Step, StepError, Subscription,
+    BrokerBacklog, ConsumerSettings, Delivery, DeliveryContent, Handled, HandlerError, KeyOrder,
+    Outstanding, Receipt, Step, StepError, Subscription,
 };
 use sendoff_core::inbox::{ConsumerName, DeliveryQuery, InboxAdmin, WhichDelivery};
 use sendoff_core::memory::MemoryStore;
@@ -30,9 +30,30 @@ struct Stored {
 
 /// Redelivers before it delivers anything new, as JetStream does.
 #[derive(Debug, Default)]
-pub(crate) struct Broker(Mutex<BTreeMap<u64, Stored>>, AtomicU64);
+pub(crate) struct Broker(Mutex<BTreeMap<u64, Stored>>, AtomicU64, Trouble);
+
+#[derive(Debug, Default)]
+struct Trouble {
+    is_down: AtomicBool,
+    refused: AtomicU64,
+    deleted: AtomicU64,
+}
+
+impl Trouble {
+    fn connect(&self) -> Result<()> {
+        if self.is_down.load(Ordering::Relaxed) {
+            self.refused.fetch_add(1, Ordering::Relaxed);
+            return Err(Error::new(ErrorKind::Unreachable, "connecting"));
+        }
+        Ok(())
+    }
+}
 
 impl Broker {
+    pub(crate) fn delete_unread(&self, count: u64) {
+        self.2.deleted.fetch_add(count, Ordering::Relaxed);
+    }
+
     pub(crate) fn send(&self, message: Message) {
         let stored = Stored { message, delivered: 0, due: Some(Instant::now()) };
         self.0.lock().unwrap().insert(self.1.fetch_add(1, Ordering::Relaxed), stored);
@@ -61,6 +82,7 @@ impl Subscription for Broker {
     }
 
     async fn next(&self, max: usize) -> Result<Vec<Delivery>> {
+        self.2.connect()?;
         sleep(SECOND / 50).await;
         let (mut all, now) = (self.0.lock().unwrap(), Instant::now());
         let due = all.iter_mut().filter(|(_, one)| one.due.is_some_and(|due| due <= now));
@@ -96,6 +118,7 @@ impl Subscription for Broker {
     }
 
     async fn outstanding(&self) -> Result<Outstanding> {
+        self.2.connect()?;
         let messages = self.0.lock().unwrap().values().filter(|one| one.delivered > 0).count();
         Ok(Outstanding { messages: messages as u64, up_to: u64::MAX, more: false })
     }
@@ -106,6 +129,12 @@ impl Subscription for Broker {
 
     async fn redelivers_for(&self) -> Result<Option<Duration>> {
         Ok(None)
+    }
+
+    async fn backlog(&self) -> Result<BrokerBacklog> {
+        let mut backlog = BrokerBacklog::default();
+        backlog.deleted = self.2.deleted.load(Ordering::Relaxed);
+        Ok(backlog)
     }
 }
 
@@ -170,6 +199,31 @@ async fn every_healthy_key_drains_whatever_else_fails() {
     for seed in 0..seeds {
         healthy_keys_drain(seed).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broker_that_is_down_is_asked_with_a_backoff() {
+    let broker = Arc::new(Broker::default());
+    let step = Arc::new(ByTopic::default());
+    let name = ConsumerName::new("test").unwrap();
+    let store = Arc::new(MemoryStore::new());
+    let settings = ConsumerSettings::default();
+    let consumer = Consumer::new(&name, broker.clone(), store, step.clone(), settings).unwrap();
+
+    let outage = async {
+        sleep(SECOND).await;
+        broker.2.is_down.store(true, Ordering::Relaxed);
+        broker.send(Message::builder("test", "good").build().unwrap());
+        sleep(SECOND * 60).await;
+
+        broker.2.is_down.store(false, Ordering::Relaxed);
+        sleep(SECOND * 5).await;
+    };
+    consumer.run(outage).await.unwrap();
+
+    let refused = broker.2.refused.load(Ordering::Relaxed);
+    assert!((30..90).contains(&refused), "{refused} calls in a minute");
+    assert_eq!(step.0.lock().unwrap().len(), 1);
 }
 
 /// Rejects every message while it is `None`, and records them afterwards.

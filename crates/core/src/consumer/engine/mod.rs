@@ -409,7 +409,8 @@ impl Engine {
             Ok(out) => self.recovering = !self.queues.have_all(&out),
             Err(error) => {
                 // Record the failure here: while this call blocks, the receive branch may not run.
-                self.broker_failed();
+                let wait = self.broker_failed();
+                self.recovery_timer.reset_after(wait.min(OUTAGE_WAIT_MAX));
                 self.report_broker_failure(&error);
             }
         }
