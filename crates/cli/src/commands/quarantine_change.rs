@@ -28,6 +28,17 @@ pub(super) async fn requeue(
     format: Format,
 ) -> CommandResult {
     let result = change(quarantine, arguments, Resolution::Requeue).await?;
+
+    if let Quarantine::Inbox(store) = quarantine
+        && result.messages == 0
+        && deliveries(store, arguments).await.is_ok_and(|selected| !selected.is_empty())
+    {
+        tracing::warn!(
+            "the selected messages are undecodable or already requeued; an undecodable message can \
+             only be discarded"
+        );
+    }
+
     report(quarantine, Resolution::Requeue, &result, format)
 }
 

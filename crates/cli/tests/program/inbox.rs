@@ -74,6 +74,24 @@ fn inbox_quarantine_is_listed_shown_requeued_and_discarded() {
 }
 
 #[test]
+fn a_requeue_that_finds_only_undecodable_messages_says_so() {
+    let folder = with_quarantined_messages();
+    let requeue = || folder.run(&["messages", "requeue", "--inbox", "--all"]).ok();
+    let delete = |condition: &str| {
+        let statement = format!("DELETE FROM sendoff_inbox_quarantine WHERE {condition}");
+        folder.database().execute_batch(&statement).unwrap();
+    };
+
+    delete("reason <> 'undecodable'");
+    let refused = requeue();
+    assert!(refused.err.contains("can only be discarded"), "{refused:?}");
+
+    delete("true");
+    let empty = requeue();
+    assert!(!empty.err.contains("can only be discarded"), "{empty:?}");
+}
+
+#[test]
 fn inbox_retention_is_shown_and_set() {
     let folder = Folder::with_store();
     assert!(folder.run(&["inbox", "retention"]).ok().out.contains("for 7d"));
