@@ -157,6 +157,18 @@ async fn an_old_reader_keeps_the_topic_that_a_deploy_adds() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_status_has_the_messages_that_the_broker_deleted() {
+    let fixture = Fixture::new().await;
+    fixture.broker.delete_unread(3);
+
+    let check = async {
+        sleep(A_WHILE).await;
+        assert_eq!(fixture.status().await.intake.unwrap().deleted, 3);
+    };
+    fixture.worker(&["orders"]).build().unwrap().run(check).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_full_or_paused_subscriber_holds_no_message_of_the_broker() {
     for (scope, state, stored) in [
         (PauseScope::Key("ada".into()), SubscriberState::Full, 20),

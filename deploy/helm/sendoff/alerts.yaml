@@ -75,6 +75,10 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations: { summary: "Subscriber {{ $labels.subscriber }} cannot read from its broker" }
+      - alert: SubscriberLostMessages
+        expr: max by (subscriber) (sendoff_subscriber_broker_deleted_messages{job="sendoff"}) > 0
+        labels: { severity: warning }
+        annotations: { summary: "The broker deleted messages before subscriber {{ $labels.subscriber }} read them" }
       - alert: SubscriberIsFull
         # The range bridges the moments in which it reads again.
         expr: max by (subscriber) (max_over_time(sendoff_subscriber_state{job="sendoff", state="full"}[1m])) > 0

@@ -488,6 +488,23 @@ def subscriber_without_broker(outbox: Outbox) -> Steps:
     start_redis(outbox, port)
 
 
+@fires("SubscriberLostMessages:remote")
+def subscriber_behind_a_trim(outbox: Outbox) -> Steps:
+    start_redis(outbox, port := free_port())
+    (outbox.folder / "broker").write_text(f"redis://127.0.0.1:{port}?stream=orders")
+
+    redis = ["redis-cli", "-p", str(port)]
+    run(*redis, "XGROUP", "CREATE", "orders", "remote", "0", "MKSTREAM", "ENTRIESREAD", "0")
+    for _ in range(3):
+        run(*redis, "XADD", "orders", "MAXLEN", "1", "*", "body", "fine")
+
+    worker = outbox.worker("remote")
+    yield
+    assert json.loads(outbox.sendoff("subscribers --json"))["subscribers"][0]["broker"]["deleted"] == 2
+    stop(worker)
+    outbox.worker("remote")
+
+
 @fires("SubscriberIsFull:remote")
 def full_subscriber(outbox: Outbox) -> Steps:
     start_redis(outbox, port := free_port())

@@ -120,10 +120,17 @@ fn schedules(all: &[Subscriber]) -> Option<String> {
 fn brokers(all: &[Subscriber]) -> Option<String> {
     let rows = Vec::from_iter(all.iter().filter_map(|subscriber| {
         let broker = subscriber.broker.as_ref()?;
-        let lag = cell(broker.lag.map(grouped).as_deref());
-        Some(vec![subscriber.name.clone(), broker.address.clone(), lag, grouped(broker.ignored)])
+        Some(vec![
+            subscriber.name.clone(),
+            broker.address.clone(),
+            cell(broker.lag.map(grouped).as_deref()),
+            grouped(broker.ignored),
+            grouped(broker.deleted),
+        ])
     }));
-    (!rows.is_empty()).then(|| table(&["name", "broker", "waiting there", "other topics"], &rows))
+
+    let columns = ["name", "broker", "waiting there", "other topics", "deleted unread"];
+    (!rows.is_empty()).then(|| table(&columns, &rows))
 }
 
 async fn list(configuration: &Configuration, store: &Store, format: Format) -> CommandResult {

@@ -51,6 +51,7 @@ impl Intake {
         IntakeStatus {
             broker: consumer.from,
             lag: consumer.backlog.messages,
+            deleted: consumer.counters.gone,
             error: error.as_deref().map(clean_error),
             is_reader: consumer.is_active,
             is_divided: self.subscription.divides_keys(),

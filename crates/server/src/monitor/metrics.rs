@@ -208,6 +208,10 @@ const OF_SUBSCRIBER: [OfSubscriber; 13] = [
 ];
 const BROKER_LAG: Metric =
     gauge("sendoff_subscriber_broker_lag_messages", "Messages that wait at its broker.");
+const BROKER_DELETED: Metric = gauge(
+    "sendoff_subscriber_broker_deleted_messages",
+    "Messages that its broker deleted unread, since the live workers started.",
+);
 const SUBSCRIBER_STATE: Metric =
     gauge("sendoff_subscriber_state", "1 for its current state, else 0.");
 
@@ -395,12 +399,21 @@ pub(super) fn subscribers(page: &mut Page, all: &[SubscriberStatus]) {
             page.value(metric, &[("subscriber", &one.name)], of(one));
         }
     }
+
     page.head(&BROKER_LAG);
     for status in all {
         if let Some(lag) = status.intake.as_ref().and_then(|intake| intake.lag) {
             page.count(&BROKER_LAG, &[("subscriber", &status.name)], lag);
         }
     }
+
+    page.head(&BROKER_DELETED);
+    for status in all {
+        if let Some(intake) = &status.intake {
+            page.count(&BROKER_DELETED, &[("subscriber", &status.name)], intake.deleted);
+        }
+    }
+
     for (metric, of) in &OF_SCHEDULE {
         page.head(metric);
         for one in all {

@@ -109,6 +109,8 @@ pub struct Broker {
     pub lag: Option<u64>,
     /// The messages that were dropped for their topic, since the live workers started.
     pub ignored: u64,
+    /// The messages that the broker deleted before they were stored, since the live workers started.
+    pub deleted: u64,
     /// Why some or all messages do not arrive.
     pub error: Option<String>,
     /// Reading has stopped at the limit of the subscriber's backlog.
@@ -121,6 +123,7 @@ impl From<&IntakeStatus> for Broker {
             address: intake.broker.clone(),
             lag: intake.lag,
             ignored: intake.ignored,
+            deleted: intake.deleted,
             error: intake.error.clone(),
             is_full: intake.is_full,
         }

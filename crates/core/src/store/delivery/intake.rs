@@ -76,6 +76,8 @@ pub struct IntakeStatus {
     pub lag: Option<u64>,
     /// The messages that were dropped for their topic, since the live workers started.
     pub ignored: u64,
+    /// The messages that the broker deleted before they were stored, since the live workers started.
+    pub deleted: u64,
     /// Why some or all messages do not arrive.
     pub error: Option<String>,
     /// Reading has stopped at the limit of the subscriber's backlog.
@@ -96,6 +98,7 @@ impl IntakeStatus {
         Some(Self {
             lag: if first.is_divided { lags.sum() } else { lags.flatten().max() },
             ignored: reports.iter().map(|report| report.ignored).sum(),
+            deleted: reports.iter().map(|report| report.deleted).sum(),
             error: deciding().find_map(|report| report.error.clone()),
             is_full: deciding().any(|report| report.is_full),
             ..first.clone()

@@ -1,7 +1,7 @@
 //! Chooses the messages that a subscriber takes, and stores them.
 
 use std::collections::HashSet;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use async_trait::async_trait;
 use tokio::sync::{mpsc, watch};
@@ -26,6 +26,7 @@ pub(super) struct IntakeStep {
     intake: Arc<Intake>,
     own_topics: Subscribers,
     arrivals: mpsc::Sender<Arrival>,
+    first_ignored: Once,
     pub(super) gate: Gate,
 }
 
@@ -40,6 +41,7 @@ impl IntakeStep {
             intake: Arc::clone(intake),
             own_topics: setup.own(),
             arrivals,
+            first_ignored: Once::new(),
             gate: Gate::new(setup, intake),
         }
     }
@@ -95,9 +97,23 @@ impl IntakeStep {
             } else if message.topic().starts_with(UNDECODABLE) {
                 // An operator has requeued it, which must not delete it.
                 return Err(Error::invalid("reading from a broker", "the record does not decode"));
+            } else {
+                self.report_ignored(message.topic());
             }
         }
         Ok(wanted)
+    }
+
+    /// A wrong pattern drops every message, and only the real topic shows what it should have been.
+    fn report_ignored(&self, topic: &str) {
+        self.first_ignored.call_once(|| {
+            tracing::info!(
+                event = "topic_ignored",
+                subscriber = self.intake.name(),
+                topic,
+                "dropping messages that match none of the subscriber's topics"
+            );
+        });
     }
 }
 
