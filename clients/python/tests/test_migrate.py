@@ -1,4 +1,4 @@
-"""Migrating a PostgreSQL database that is in use."""
+"""Migrating a database that is in use."""
 
 import time
 from collections.abc import Callable
@@ -12,6 +12,7 @@ import pytest
 import sendoff
 
 POSTGRES = [driver for driver in drivers.ALL if driver.dialect == "postgres"]
+MYSQL = [driver for driver in drivers.ALL if driver.dialect == "mysql"]
 
 
 @pytest.mark.parametrize("autocommit", [False, True] if drivers.FULL else [False])
@@ -41,6 +42,35 @@ def test_a_waiting_upgrade_lets_relays_and_barriers_work(
         store.query("SELECT sendoff.barrier_create('batch', ARRAY['a'])")
     upgrade.result()
     assert "already" in store.run("migrate")
+
+
+@pytest.mark.parametrize("driver", MYSQL if drivers.FULL else MYSQL[:1], ids=lambda driver: driver.name)
+def test_an_upgrade_that_waits_for_a_mysql_backup_lets_workers_through(driver, new_store):
+    store = new_store("mysql").prepare()
+    store.query("ALTER TABLE sendoff_outbox_outcome DROP COLUMN message_seq")
+    store.query("DELETE FROM sendoff_schema_version WHERE version > 10")
+
+    def migrate():
+        connection = drivers.wait(driver.connect(store.url, True))
+        try:
+            driver.api.migrate(connection)
+        finally:
+            drivers.wait(getattr(connection, "ensure_closed", connection.close)())
+
+    waiting = "SELECT 1 FROM information_schema.processlist WHERE db = DATABASE() AND state LIKE '%metadata lock'"
+    with ThreadPoolExecutor() as pool, closing(drivers.plain_connection(store.url)) as backup:
+        backup.query("BEGIN")
+        backup.query("DO (SELECT count(*) FROM sendoff_outbox_outcome)")
+        upgrade = pool.submit(migrate)
+        while not upgrade.done() and not store.query(waiting):
+            time.sleep(0.05)
+
+        store.query("SET lock_wait_timeout = 15")
+        store.query("DELETE FROM sendoff_outbox_outcome")
+        assert not upgrade.done()
+
+    upgrade.result()
+    assert store.query("SELECT message_seq FROM sendoff_outbox_outcome") == []
 
 
 def test_migrate_changes_only_its_own_privileges_and_no_setting(new_store: Callable[[str], Any]) -> None:

@@ -11,6 +11,8 @@ import { settings } from "./settings.js";
 /** Without a selected database, the first statement reports that. */
 const MYSQL_LOCK = "CONCAT('sendoff_migrate_', CRC32(COALESCE(DATABASE(), '')))";
 const MYSQL_LOCK_WAIT_S = 60;
+const MYSQL_LOCK_WAIT_TIMEOUT = 1205;
+const MYSQL_RETRIES = 20;
 
 /** Returns the statements that upgrade a database at version `from`. Run each alone, without parameters. */
 export function schema(dialect: Dialect, from = 0): string[] {
@@ -56,7 +58,7 @@ function* upgrade(dialect: Dialect, { isOwn }: { isOwn: boolean }): Operation<vo
     // A database that is up to date may be read-only or busy.
     if ((yield* missing(dialect)).length > 0) throw error;
   }
-  yield* applyMissing(dialect);
+  for (const statement of yield* missing(dialect)) yield* execute(statement);
 }
 
 function* upgradePostgres({ isOwn }: { isOwn: boolean }): Operation<void> {
@@ -107,7 +109,7 @@ function* upgradeMysql(): Operation<void> {
       // The transaction's snapshot may be older than the table. Any other error comes again below.
     }
     yield* execute("COMMIT");
-    yield* applyMissing("mysql");
+    yield* applyMysql(yield* missing("mysql"));
     // With autocommit off, the next process would not see the last version's row.
     yield* execute("COMMIT");
   } finally {
@@ -115,8 +117,28 @@ function* upgradeMysql(): Operation<void> {
   }
 }
 
-function* applyMissing(dialect: Dialect): Operation<void> {
-  for (const statement of yield* missing(dialect)) yield* execute(statement);
+/** Senders and workers queue behind DDL that waits for their table, so each attempt waits only a second. */
+function* applyMysql(statements: string[]): Operation<void> {
+  yield* execute("SET @sendoff_lock_wait = @@lock_wait_timeout, SESSION lock_wait_timeout = 1");
+  try {
+    for (const statement of statements) yield* executeWhenUnlocked(statement);
+  } finally {
+    yield* execute("SET SESSION lock_wait_timeout = @sendoff_lock_wait");
+  }
+}
+
+function* executeWhenUnlocked(statement: string): Operation<void> {
+  for (let retriesLeft = MYSQL_RETRIES; ; retriesLeft--) {
+    try {
+      yield* execute(statement);
+      return;
+    } catch (error) {
+      const { errno } = Object(error) as { errno?: unknown };
+      if (errno !== MYSQL_LOCK_WAIT_TIMEOUT || retriesLeft === 0) throw error;
+    }
+
+    yield* execute("DO SLEEP(2)");
+  }
 }
 
 function* missing(dialect: Dialect): Operation<string[]> {

@@ -1,7 +1,8 @@
-// Migrating a PostgreSQL database that is in use.
+// Migrating a database that is in use.
 
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
+import mysql from "mysql2/promise";
 import pg from "pg";
 import { migrate, schema } from "sendoff";
 import { cli, count, type Scratch, scratch, until } from "./support.ts";
@@ -30,6 +31,33 @@ test("a waiting upgrade lets relays and barriers work", async (t) => {
   await reader.query("COMMIT");
   await upgrade;
   assert.match(await cli("migrate", "--store", db.url), /already/);
+});
+
+test("an upgrade that waits for a MySQL backup lets workers through, and changes no setting", async (t) => {
+  const db = await scratch("mysql");
+  const connections = await Promise.all([1, 2, 3].map(() => mysql.createConnection(db.url)));
+  t.after(() => Promise.all(connections.map((connection) => connection.end())).then(db.drop));
+  const [client, backup, worker] = connections as [mysql.Connection, mysql.Connection, mysql.Connection];
+
+  await client.query("SET lock_wait_timeout = 77");
+  await migrate(client);
+  await client.query("ALTER TABLE sendoff_outbox_outcome DROP COLUMN message_seq");
+  await client.query("DELETE FROM sendoff_schema_version WHERE version > 10");
+
+  await backup.query("BEGIN");
+  await backup.query("SELECT count(*) FROM sendoff_outbox_outcome");
+  const upgrade = migrate(client);
+  const waiting = "information_schema.processlist WHERE db = DATABASE() AND state LIKE '%metadata lock'";
+  await until("the upgrade waits", async () => (await count(db, waiting)) > 0);
+
+  await worker.query("SET lock_wait_timeout = 15");
+  await worker.query("DELETE FROM sendoff_outbox_outcome");
+  await backup.query("COMMIT");
+  await upgrade;
+
+  await worker.query("SELECT message_seq FROM sendoff_outbox_outcome");
+  const [settings] = await client.query("SELECT @@lock_wait_timeout AS seconds");
+  assert.deepEqual(settings, [{ seconds: 77 }]);
 });
 
 test("migrate changes only its own privileges, and no setting", async (t) => {

@@ -5,7 +5,7 @@ from contextlib import suppress
 from importlib.resources import files
 from typing import Any, get_args
 
-from ._drivers import Database, Dialect, database, resolve
+from ._drivers import Database, Dialect, database, mysql_code, resolve
 from ._errors import InvalidInput, SendoffError
 from ._settings import settings
 
@@ -30,6 +30,8 @@ BEGIN
 END $upgrade$"""
 _MYSQL_LOCK = "CONCAT('sendoff_migrate_', CRC32(COALESCE(DATABASE(), '')))"
 _MYSQL_LOCK_WAIT_SECONDS = 60
+_MYSQL_LOCK_WAIT_TIMEOUT = 1205
+_MYSQL_RETRIES = 20
 # A transaction that has read cannot wait for the write lock. This takes it, needs no table and changes no data.
 _SQLITE_LOCK = "PRAGMA incremental_vacuum(1)"
 
@@ -116,12 +118,36 @@ async def _migrate_mysql(db: Database, trigger: bool) -> None:
                 return
         await db.execute("COMMIT")
         # The next process must see the last version's row.
-        for statement in [*await _missing(db, trigger), "COMMIT"]:
-            await db.execute(statement)
+        await _apply_mysql(db, [*await _missing(db, trigger), "COMMIT"])
     finally:
         # A broken connection has released it.
         with suppress(Exception):
             await db.execute(f"DO RELEASE_LOCK({_MYSQL_LOCK})")
+
+
+async def _apply_mysql(db: Database, statements: list[str]) -> None:
+    """Senders and workers queue behind DDL that waits for their table, so each attempt waits only a second."""
+    await db.execute("SET @sendoff_lock_wait = @@lock_wait_timeout, SESSION lock_wait_timeout = 1")
+    try:
+        for statement in statements:
+            await _execute_when_unlocked(db, statement)
+    finally:
+        with suppress(Exception):
+            await db.execute("SET SESSION lock_wait_timeout = @sendoff_lock_wait")
+
+
+async def _execute_when_unlocked(db: Database, statement: str) -> None:
+    retries_left = _MYSQL_RETRIES
+    while True:
+        try:
+            await db.execute(statement)
+            return
+        except Exception as error:
+            if mysql_code(error) != _MYSQL_LOCK_WAIT_TIMEOUT or retries_left == 0:
+                raise
+
+        retries_left -= 1
+        await db.execute("DO SLEEP(2)")
 
 
 async def _migrate_sqlite(db: Database) -> None:
