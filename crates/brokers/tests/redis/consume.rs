@@ -153,6 +153,19 @@ async fn entries_that_were_trimmed_unread_are_counted_once() {
 }
 
 #[tokio::test]
+async fn an_acl_that_forbids_counting_trimmed_entries_does_not_stop_the_reading() {
+    for forbidden in ["xinfo|stream", "xgroup|setid"] {
+        let (server, url) = filled(3);
+        let subscription = subscribe(&url);
+        take(&subscription, 1).await;
+
+        run(&server, "XTRIM t MAXLEN 1");
+        run(&server, &format!("ACL SETUSER default -{forbidden}"));
+        assert_eq!(seen(&take(&subscription, 1).await), [("3-0", 1)]);
+    }
+}
+
+#[tokio::test]
 async fn a_deleted_pending_entry_is_counted_unless_the_consumer_waits_for_it() {
     let (server, url) = filled(2);
     let subscription = subscribe(&url);
