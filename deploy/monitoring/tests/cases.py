@@ -494,6 +494,7 @@ def subscriber_behind_a_trim(outbox: Outbox) -> Steps:
     (outbox.folder / "broker").write_text(f"redis://127.0.0.1:{port}?stream=orders")
 
     redis = ["redis-cli", "-p", str(port)]
+    wait_until("Redis answers", lambda: subprocess.call([*redis, "PING"], stdout=subprocess.DEVNULL) == 0)
     run(*redis, "XGROUP", "CREATE", "orders", "remote", "0", "MKSTREAM", "ENTRIESREAD", "0")
     for _ in range(3):
         run(*redis, "XADD", "orders", "MAXLEN", "1", "*", "body", "fine")
