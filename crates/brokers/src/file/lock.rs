@@ -52,11 +52,18 @@ pub(crate) fn open(path: &Path) -> Result<File, LockError> {
 /// Linux and only if the holder is visible to this process.
 #[cfg(unix)]
 fn holder(file: &File) -> Option<String> {
+    use std::io::{BufRead, BufReader};
     use std::os::unix::fs::MetadataExt;
 
     let inode = file.metadata().ok()?.ino();
-    let locks = std::fs::read_to_string("/proc/locks").ok()?;
-    let pid = locks.lines().find_map(|line| holder_in(line, inode))?;
+
+    // Linux skips a line if another lock ends between two reads. So read whole pages, and look a
+    // second time if the holder is missing.
+    let pid = (0..2).find_map(|_| {
+        let table = BufReader::new(File::open("/proc/locks").ok()?);
+        table.lines().map_while(Result::ok).find_map(|line| holder_in(&line, inode))
+    })?;
+
     match std::fs::read_to_string(format!("/proc/{pid}/comm")) {
         Ok(name) => Some(format!("{} (process {pid})", name.trim())),
         Err(_) => Some(format!("process {pid}")),

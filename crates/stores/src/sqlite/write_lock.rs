@@ -23,6 +23,8 @@ pub(super) fn stall(path: &Path) -> Option<Stall> {
 /// Returns the holder's process id. In WAL mode the lock is on the `-shm` file.
 #[cfg(target_os = "linux")]
 pub(super) fn holder(path: &Path) -> Option<u32> {
+    use std::fs::File;
+    use std::io::{BufRead, BufReader};
     use std::os::unix::fs::MetadataExt;
 
     let path = path.canonicalize().ok()?.into_os_string();
@@ -31,15 +33,21 @@ pub(super) fn holder(path: &Path) -> Option<u32> {
     // The listed device differs from `stat`'s on overlay file systems, so match the inode only.
     let files = [path, shm].into_iter().filter_map(|file| std::fs::metadata(file).ok());
     let inodes: Vec<String> = files.map(|file| format!(":{}", file.ino())).collect();
-    std::fs::read_to_string("/proc/locks").ok()?.lines().find_map(|line| {
-        match line.split_whitespace().collect::<Vec<_>>()[..] {
-            [_, "POSIX", _, "WRITE", pid, file, ..]
-                if inodes.iter().any(|inode| file.ends_with(inode)) =>
-            {
-                pid.parse().ok()
-            }
-            _ => None,
+
+    let holder_in = |line: String| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [_, "POSIX", _, "WRITE", pid, file, ..]
+            if inodes.iter().any(|inode| file.ends_with(inode)) =>
+        {
+            pid.parse().ok()
         }
+        _ => None,
+    };
+
+    // Linux skips a line if another lock ends between two reads. So read whole pages, and look a
+    // second time before concluding that nobody holds the lock.
+    (0..2).find_map(|_| {
+        let table = BufReader::new(File::open("/proc/locks").ok()?);
+        table.lines().map_while(Result::ok).find_map(holder_in)
     })
 }
 
