@@ -12,7 +12,7 @@ use super::sender::{add_time, name};
 use super::{SOURCE, ScenarioFolder, TENANT, document, sql};
 use crate::demo::sqlite::failed;
 
-const OPERATION: &str = "reading script batches";
+const OPERATION: &str = "reading the uploads of scripts";
 
 /// Where a barrier's continuation is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -35,7 +35,7 @@ impl Sender {
 
     /// Submits one batch.
     pub(crate) fn order(&mut self) -> Result<()> {
-        let failed = |error| failed("ordering a batch", error);
+        let failed = |error| failed("submitting an upload", error);
         let transaction = self
             .connection
             .transaction_with_behavior(TransactionBehavior::Immediate)
@@ -56,7 +56,7 @@ impl Sender {
     pub(crate) fn counts(&self) -> Result<(u64, u64)> {
         let count = |sql: &str| self.connection.query_row(sql, [], |row| row.get::<_, i64>(0));
         let counted = count(sql::COUNT).and_then(|all| Ok((all, count(sql::COUNT_FINISHED)?)));
-        let (all, ended) = counted.map_err(|error| failed("counting the batches", error))?;
+        let (all, ended) = counted.map_err(|error| failed("counting the uploads", error))?;
         Ok((u64::try_from(all).unwrap_or(0), u64::try_from(ended).unwrap_or(0)))
     }
 
@@ -78,7 +78,7 @@ impl Sender {
                 _ => Ok(false),
             }
         };
-        found().map_err(|error| failed("looking for a batch", error))
+        found().map_err(|error| failed("looking for an upload", error))
     }
 }
 

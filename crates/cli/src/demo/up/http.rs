@@ -157,7 +157,7 @@ async fn batch(State(app): State<App>, Path(id): Path<String>) -> Result<Respons
         None => Err(Refusal::new(
             StatusCode::NOT_FOUND,
             "not_found",
-            "no batch with this id has committed",
+            "no upload with this id has committed",
         )),
     }
 }

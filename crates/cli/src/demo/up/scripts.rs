@@ -82,9 +82,9 @@ fn simulate(
     let mut sender = Sender::open(folder, wake)?;
     let partner = Partner::new(folder);
     let (mut ordered, mut counted, mut tidied) = (None, None, Some(Instant::now()));
-    let orders_fail = FailureLog::with("submitting script batches");
+    let orders_fail = FailureLog::with("submitting uploads to scripts");
     let answers_fail = FailureLog::with("replying as the scripts' partner");
-    let counts_fail = FailureLog::with("counting script batches");
+    let counts_fail = FailureLog::with("counting the uploads of scripts");
     while !stop.is_asked() {
         if orders && is_time(&mut ordered, ORDER) {
             orders_fail.note(sender.order());
