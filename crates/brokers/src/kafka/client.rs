@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::address::Address;
 use super::pace::Pace;
-use super::producer::{Mode, Producer, Queued};
+use super::producer::{Mode, Producer, Queued, SKIPPED};
 use super::record::Record;
 use super::topic::{Partitions, is_missing, unusable};
 use crate::lock::lock;
@@ -42,7 +42,7 @@ enum Scope {
 
 pub(super) enum Failure {
     Final(PublishError),
-    /// Its producer was retired before the record left.
+    /// Its producer was retired before the record left, or [skipped](SKIPPED) it. It is sent again.
     Displaced,
     /// The broker rejected a whole batch.
     Rejected(Code),
@@ -181,6 +181,7 @@ impl Client {
             | Code::InvalidTimestamp
             | Code::InvalidTopic
             | Code::PolicyViolation => Failure::Rejected(code),
+            SKIPPED => Failure::Displaced,
             Code::ThrottlingQuotaExceeded => PublishError::new(THROTTLED, code.to_string()).into(),
             Code::QueueFull => {
                 let class = PublishClass::Throttled { wait: Duration::from_millis(100) };

@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use rdkafka::ClientConfig;
 use rdkafka::error::RDKafkaErrorCode as Code;
 use rdkafka::producer::{
     BaseProducer, BaseRecord, DeliveryResult, Producer as _, ProducerContext, PurgeConfig,
 };
+use rdkafka::{ClientConfig, Message, Offset};
 use sendoff_core::publisher::PublishClass;
 use sendoff_core::{PublishError, Result};
 use tokio::sync::{OnceCell, SetOnce, mpsc};
@@ -51,6 +51,12 @@ pub(super) enum Mode {
     Gapless,
 }
 
+/// Reported for a record that librdkafka calls delivered, although no broker gave it an offset.
+///
+/// librdkafka assumes that a failed batch was stored if a later one succeeds. But a partition accepts
+/// any sequence number from a producer that it does not know, so the failed batch may be missing.
+pub(super) const SKIPPED: Code = Code::NoOffset;
+
 type Native = BaseProducer<Diagnosis>;
 pub(super) type Report = Result<(), Code>;
 /// Where a record's report goes, with the index that its sender gave it.
@@ -63,7 +69,13 @@ impl ProducerContext for Diagnosis {
 
     fn delivery(&self, result: &DeliveryResult<'_>, opaque: Self::DeliveryOpaque) {
         let (index, reports) = *opaque;
-        let _ = reports.send((index, result.as_ref().map(drop).map_err(|(error, _)| code(error))));
+        let report = match result {
+            Ok(record) if Offset::from_raw(record.offset()) == Offset::Invalid => Err(SKIPPED),
+            Ok(_) => Ok(()),
+            Err((error, _)) => Err(code(error)),
+        };
+
+        let _ = reports.send((index, report));
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::mocking::MockCluster;
+use rdkafka::producer::DefaultProducerContext;
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use sendoff_brokers::kafka::{self, KafkaPublisher};
 use sendoff_core::memory::MemoryStore;
@@ -188,13 +189,44 @@ async fn too_few_replicas_postpone_a_record_and_it_is_not_sent_later() {
     mock.clear_request_errors(RDKafkaApiKey::Produce);
     // Longer than librdkafka's retry backoff.
     sleep(Duration::from_millis(1_500)).await;
-    let mut config = rdkafka::ClientConfig::new();
-    let reader: BaseConsumer =
-        config.set("bootstrap.servers", mock.bootstrap_servers()).create().unwrap();
-    assert_eq!(reader.fetch_watermarks("t", 0, TIMEOUT), Ok((0, 0)));
+    assert_eq!(stored_in(&mock), 0);
 }
 
-fn mock_cluster() -> MockCluster<'static, rdkafka::producer::DefaultProducerContext> {
+/// The mock accepts any sequence number, as a partition does from a producer that it does not know.
+#[tokio::test]
+async fn a_failed_batch_is_sent_again_although_a_later_one_succeeds() {
+    for is_run in [false, true] {
+        let mock = mock_cluster();
+        mock.create_topic("t", 1, 1).unwrap();
+        let url = format!("kafka://{}?{PATIENT}&batch.num.messages=1", mock.bootstrap_servers());
+        let publisher = KafkaPublisher::new(&url).unwrap();
+        let publish = async |id: &str| {
+            let run = [Arc::new(Message::builder("shop", "t").id(id).key(id).build().unwrap())];
+            if !is_run || publisher.publish_run(&run).await != RunResult::confirmed(1) {
+                publisher.publish(&run[0]).await.unwrap();
+            }
+        };
+        publish("connects").await;
+
+        // The delay puts both batches in flight before the first one's error arrives.
+        mock.broker_round_trip_time(1, Duration::from_millis(100)).unwrap();
+        let not_leader = RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION;
+        mock.request_errors(RDKafkaApiKey::Produce, &[not_leader]);
+        tokio::join!(publish("fails"), publish("succeeds"));
+
+        assert_eq!(stored_in(&mock), 3, "as a run: {is_run}");
+    }
+}
+
+fn stored_in(mock: &MockCluster<'_, DefaultProducerContext>) -> i64 {
+    let mut config = rdkafka::ClientConfig::new();
+    config.set("bootstrap.servers", mock.bootstrap_servers());
+    let reader: BaseConsumer = config.create().unwrap();
+
+    reader.fetch_watermarks("t", 0, TIMEOUT).unwrap().1
+}
+
+fn mock_cluster() -> MockCluster<'static, DefaultProducerContext> {
     // As the publisher does. Otherwise OpenSSL cleans up at exit, under librdkafka's threads.
     openssl_sys::init();
     MockCluster::new(1).unwrap()
