@@ -24,7 +24,8 @@ use crate::process::Process;
 use crate::writers::Writers;
 
 const SUBSCRIBERS: [&str; 2] = ["billing", "email"];
-const DRAIN_WITHIN: Duration = Duration::from_secs(120);
+/// How long a drain may go without progress. A busy machine can leave a backlog of minutes.
+const STALLED_AFTER: Duration = Duration::from_secs(120);
 /// The shortest that NATS allows, so that the relays' duplicates reach the subscribers.
 const DEDUP_WINDOW: Duration = Duration::from_millis(100);
 
@@ -105,16 +106,22 @@ fn drain(env: &Environment, orders: usize) -> io::Result<()> {
     let open = async { sendoff::store_drivers().open(&env.store_url(), &Options::default()) };
     let admin = env.block_on(open).map_err(draining)?.admin();
 
-    let begun = Instant::now();
-    while begun.elapsed() < DRAIN_WITHIN {
-        let stats = env.block_on(admin.stats()).map_err(draining)?;
-        let mut is_drained = stats.pending + stats.held + stats.quarantined == 0;
+    let mut fewest_unapplied = usize::MAX;
+    let mut progressed_at = Instant::now();
+    while progressed_at.elapsed() < STALLED_AFTER {
         // The database does not know of the orders that wait at a broker.
+        let mut unapplied = 0;
         for name in SUBSCRIBERS {
-            is_drained = is_drained && env.handled(name)?.len() >= orders;
+            unapplied += orders.saturating_sub(env.handled(name)?.len());
         }
-        if is_drained {
+
+        let stats = env.block_on(admin.stats()).map_err(draining)?;
+        if unapplied == 0 && stats.pending + stats.held + stats.quarantined == 0 {
             break;
+        }
+        if unapplied < fewest_unapplied {
+            fewest_unapplied = unapplied;
+            progressed_at = Instant::now();
         }
 
         // Kills in a row can make a delivery look fatal.
@@ -133,6 +140,11 @@ fn check(orders: &[Committed], handled: &[String]) -> Result<(), String> {
         if versions.insert(&one.order.key, one.version) > Some(one.version) {
             return Err(format!("{id} was overtaken"));
         }
+    }
+
+    let is_skipped = |one: &Committed| versions.get(&one.order.key) > Some(&one.version);
+    if let Some((id, _)) = open.iter().find(|(_, one)| is_skipped(one)) {
+        return Err(format!("{id} was skipped: a later order of its key was applied"));
     }
     if open.is_empty() { Ok(()) } else { Err(format!("{} orders were never applied", open.len())) }
 }
