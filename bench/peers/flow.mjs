@@ -47,5 +47,7 @@ const timer = setTimeout(() => ended.reject(new Error("the parent was not starte
 const called = await ended.promise;
 clearTimeout(timer);
 if (resolved !== members) throw new Error(`the parent started after ${resolved} of ${members}`);
+// A parent that is left active would stall, and start again during a later run.
+await Promise.all(workers.map((worker) => worker.close()));
 console.log(JSON.stringify({ members, seconds: called - first }));
 process.exit(0);
