@@ -24,8 +24,7 @@ use crate::process::Process;
 use crate::writers::Writers;
 
 const SUBSCRIBERS: [&str; 2] = ["billing", "email"];
-/// How long a drain may go without progress. A busy machine can leave a backlog of minutes.
-const STALLED_AFTER: Duration = Duration::from_secs(120);
+const DRAIN_WITHIN: Duration = Duration::from_secs(120);
 /// The shortest that NATS allows, so that the relays' duplicates reach the subscribers.
 const DEDUP_WINDOW: Duration = Duration::from_millis(100);
 
@@ -106,22 +105,16 @@ fn drain(env: &Environment, orders: usize) -> io::Result<()> {
     let open = async { sendoff::store_drivers().open(&env.store_url(), &Options::default()) };
     let admin = env.block_on(open).map_err(draining)?.admin();
 
-    let mut fewest_unapplied = usize::MAX;
-    let mut progressed_at = Instant::now();
-    while progressed_at.elapsed() < STALLED_AFTER {
-        // The database does not know of the orders that wait at a broker.
-        let mut unapplied = 0;
-        for name in SUBSCRIBERS {
-            unapplied += orders.saturating_sub(env.handled(name)?.len());
-        }
-
+    let begun = Instant::now();
+    while begun.elapsed() < DRAIN_WITHIN {
         let stats = env.block_on(admin.stats()).map_err(draining)?;
-        if unapplied == 0 && stats.pending + stats.held + stats.quarantined == 0 {
-            break;
+        let mut is_drained = stats.pending + stats.held + stats.quarantined == 0;
+        // The database does not know of the orders that wait at a broker.
+        for name in SUBSCRIBERS {
+            is_drained = is_drained && env.handled(name)?.len() >= orders;
         }
-        if unapplied < fewest_unapplied {
-            fewest_unapplied = unapplied;
-            progressed_at = Instant::now();
+        if is_drained {
+            break;
         }
 
         // Kills in a row can make a delivery look fatal.
