@@ -1,4 +1,4 @@
-//! The demo's script scenario: a host with one tenant, whose scripts send batches of documents to a
+//! The demo's script scenario: a host with one tenant, whose scripts upload documents to a
 //! partner that replies with files.
 
 mod partner;
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use sendoff::{Error, ErrorKind, Result};
 
 pub(crate) use partner::Partner;
-pub(crate) use reader::{Batch, Continuation, Document, StateReader};
+pub(crate) use reader::{Continuation, Document, StateReader, Upload};
 pub(crate) use sender::Sender;
 
 const TENANT: &str = "acme";
@@ -20,7 +20,7 @@ const TENANT: &str = "acme";
 const ORDERS: &str = "acme.orders";
 /// The source of orders.
 const SOURCE: &str = "shop.orders";
-/// Documents per batch.
+/// Documents per upload.
 const DOCUMENTS: u32 = 5;
 
 /// The files written to the folder if missing. `files/scripts` is a symbolic link to the scripts of
@@ -76,12 +76,12 @@ impl ScenarioFolder {
         self.0.join("host.db")
     }
 
-    /// Documents for the partner, in one directory per batch.
+    /// Documents for the partner, in one directory per upload.
     fn documents(&self) -> PathBuf {
         self.0.join("buckets/In")
     }
 
-    /// The partner's replies, in one directory per batch.
+    /// The partner's replies, in one directory per upload.
     fn answers(&self) -> PathBuf {
         self.0.join("buckets/Acks")
     }

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use super::{ScenarioFolder, is_accepted, number};
 
-/// How many of the latest batch directories survive cleanup.
-const RETAINED_BATCHES: usize = 20;
+/// How many of the latest upload directories survive cleanup.
+const RETAINED_UPLOADS: usize = 20;
 
 #[derive(Debug)]
 pub(crate) struct Partner {
@@ -23,22 +23,22 @@ impl Partner {
 
     /// Replies to every waiting document and removes it.
     pub(crate) fn answer_all(&self) -> io::Result<()> {
-        for batch in names(&self.documents)? {
-            for name in names(&self.documents.join(&batch))? {
+        for upload in names(&self.documents)? {
+            for name in names(&self.documents.join(&upload))? {
                 let Some(number) = name.to_str().and_then(number) else { continue };
-                self.answer(&batch, number)?;
+                self.answer(&upload, number)?;
                 if number == 2 {
-                    self.answer(&batch, number)?;
+                    self.answer(&upload, number)?;
                 }
-                fs::remove_file(self.documents.join(&batch).join(&name))?;
+                fs::remove_file(self.documents.join(&upload).join(&name))?;
             }
         }
         Ok(())
     }
 
     /// Writes the reply under a name that the host ignores, then renames it.
-    fn answer(&self, batch: &OsStr, number: u32) -> io::Result<()> {
-        let folder = self.answers.join(batch);
+    fn answer(&self, upload: &OsStr, number: u32) -> io::Result<()> {
+        let folder = self.answers.join(upload);
         fs::create_dir_all(&folder)?;
         let text = if is_accepted(number) {
             r#"{"status":"ok"}"#
@@ -50,16 +50,16 @@ impl Partner {
         fs::rename(new, folder.join(format!("doc-{number}.json")))
     }
 
-    /// Removes the directories of finished batches, except the most recent.
+    /// Removes the directories of finished uploads, except the most recent.
     pub(crate) fn tidy(&self, has_ended: impl Fn(&str) -> bool) -> io::Result<()> {
-        let mut batches = names(&self.answers)?;
-        batches.sort_unstable();
-        batches.truncate(batches.len().saturating_sub(RETAINED_BATCHES));
-        for batch in batches.iter().filter_map(|batch| batch.to_str()) {
-            if has_ended(batch) {
-                fs::remove_dir_all(self.answers.join(batch))?;
+        let mut uploads = names(&self.answers)?;
+        uploads.sort_unstable();
+        uploads.truncate(uploads.len().saturating_sub(RETAINED_UPLOADS));
+        for upload in uploads.iter().filter_map(|upload| upload.to_str()) {
+            if has_ended(upload) {
+                fs::remove_dir_all(self.answers.join(upload))?;
                 // Fails harmlessly if the directory is not empty.
-                let _ = fs::remove_dir(self.documents.join(batch));
+                let _ = fs::remove_dir(self.documents.join(upload));
             }
         }
         Ok(())

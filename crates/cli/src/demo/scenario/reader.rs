@@ -1,4 +1,4 @@
-//! Reads the state of the scripts' batches from the host's tables and buckets, for `sendoff
+//! Reads the state of the scripts' uploads from the host's tables and buckets, for `sendoff
 //! verify`.
 
 use std::collections::{HashMap, HashSet};
@@ -25,7 +25,7 @@ pub(crate) enum Continuation {
     Nowhere,
 }
 
-/// A document of a batch whose order was handled.
+/// A document of an upload whose order was handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Document {
     /// Acknowledged, with success or failure.
@@ -38,9 +38,9 @@ pub(crate) enum Document {
     Nowhere,
 }
 
-/// The state of a submitted batch.
+/// The state of a submitted upload.
 #[derive(Debug)]
-pub(crate) enum Batch {
+pub(crate) enum Upload {
     /// The order is in the outbox.
     Ordered,
     /// Its barrier may have expired, so it is not checked.
@@ -84,17 +84,17 @@ impl StateReader {
         Ok(opened.map(|connection| Self { connection, folder }))
     }
 
-    /// Returns every batch with its name.
-    pub(crate) fn batches(&mut self) -> Result<Vec<(String, Batch)>> {
+    /// Returns every upload with its name.
+    pub(crate) fn uploads(&mut self) -> Result<Vec<(String, Upload)>> {
         let failed = |error| failed(OPERATION, error);
         let transaction = self.connection.transaction().map_err(failed)?;
         let found = read(&transaction).map_err(failed)?;
         transaction.finish().map_err(failed)?;
         // Check files after the snapshot: a document that had left the store was a file by then.
         let is_there =
-            |folder: PathBuf, batch: &str, name: String| folder.join(batch).join(name).exists();
-        let batches = found.into_iter().map(|(name, mut batch)| {
-            if let Batch::Sent { documents, .. } = &mut batch {
+            |folder: PathBuf, upload: &str, name: String| folder.join(upload).join(name).exists();
+        let uploads = found.into_iter().map(|(name, mut upload)| {
+            if let Upload::Sent { documents, .. } = &mut upload {
                 for (number, place) in documents.iter_mut() {
                     if *place == Document::OutOfStore {
                         // The partner writes its reply before removing the document.
@@ -104,15 +104,15 @@ impl StateReader {
                     }
                 }
             }
-            (name, batch)
+            (name, upload)
         });
-        Ok(batches.collect())
+        Ok(uploads.collect())
     }
 }
 
 /// Whether the host has seen a document's reply.
-fn is_seen(transaction: &Transaction<'_>, batch: &str, number: u32) -> rusqlite::Result<bool> {
-    let key = format!("seen\0{TENANT}\0Acks\0{batch}/{}", answer(number));
+fn is_seen(transaction: &Transaction<'_>, upload: &str, number: u32) -> rusqlite::Result<bool> {
+    let key = format!("seen\0{TENANT}\0Acks\0{upload}/{}", answer(number));
     count(transaction, sql::IS_SEEN, [key.as_bytes()])
 }
 
@@ -121,23 +121,23 @@ fn answer(number: u32) -> String {
 }
 
 /// Reads the tables. A document that is in none of them may still be a file.
-fn read(transaction: &Transaction<'_>) -> rusqlite::Result<Vec<(String, Batch)>> {
+fn read(transaction: &Transaction<'_>) -> rusqlite::Result<Vec<(String, Upload)>> {
     let mut keys = transaction.prepare(sql::OUTBOX_KEYS)?;
     let on_the_way: HashSet<String> =
         keys.query_map([], |row| row.get(0))?.collect::<rusqlite::Result<_>>()?;
-    let mut batches = Vec::new();
-    let mut select = transaction.prepare(sql::BATCHES)?;
+    let mut uploads = Vec::new();
+    let mut select = transaction.prepare(sql::UPLOADS)?;
     let mut rows = select.query([])?;
     while let Some(row) = rows.next()? {
         let (number, documents): (i64, u32) = (row.get(0)?, row.get(1)?);
         let name = name(number);
-        let batch = match read_one(transaction, &name, documents, &on_the_way)? {
-            Batch::Nowhere if row.get(2)? => Batch::Expired,
-            batch => batch,
+        let upload = match read_one(transaction, &name, documents, &on_the_way)? {
+            Upload::Nowhere if row.get(2)? => Upload::Expired,
+            upload => upload,
         };
-        batches.push((name, batch));
+        uploads.push((name, upload));
     }
-    Ok(batches)
+    Ok(uploads)
 }
 
 fn count(
@@ -154,9 +154,9 @@ fn read_one(
     name: &str,
     documents: u32,
     on_the_way: &HashSet<String>,
-) -> rusqlite::Result<Batch> {
+) -> rusqlite::Result<Upload> {
     if count(transaction, sql::OUTBOX_HAS_ID, (SOURCE, name))? {
-        return Ok(Batch::Ordered);
+        return Ok(Upload::Ordered);
     }
     let mut barrier = transaction.prepare_cached(sql::BARRIER)?;
     let barrier = barrier
@@ -166,9 +166,9 @@ fn read_one(
             Ok((no, state, continuation, row.get::<_, bool>(3)?))
         })
         .optional()?;
-    let Some((no, state, continuation, gone)) = barrier else { return Ok(Batch::Nowhere) };
+    let Some((no, state, continuation, gone)) = barrier else { return Ok(Upload::Nowhere) };
     if gone {
-        return Ok(Batch::Expired);
+        return Ok(Upload::Expired);
     }
     let mut members = transaction.prepare_cached(sql::MEMBERS)?;
     let outcomes: HashMap<String, Option<bool>> = members
@@ -199,5 +199,5 @@ fn read_one(
         }
         (_, Some(_)) => Some(Continuation::Nowhere),
     };
-    Ok(Batch::Sent { documents, continuation })
+    Ok(Upload::Sent { documents, continuation })
 }

@@ -1,4 +1,4 @@
-//! Submits batches: a row and a message in one transaction on the host's store.
+//! Submits uploads: a row and a message in one transaction on the host's store.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,7 +33,7 @@ impl Sender {
         Ok(Self { connection, outbox: Outbox::new(SOURCE), wake })
     }
 
-    /// Submits one batch.
+    /// Submits one upload.
     pub(crate) fn order(&mut self) -> Result<()> {
         let failed = |error| failed("submitting an upload", error);
         let transaction = self
@@ -42,17 +42,17 @@ impl Sender {
             .map_err(failed)?;
         let number: i64 =
             transaction.query_row(sql::INSERT, [DOCUMENTS], |row| row.get(0)).map_err(failed)?;
-        let batch = name(number);
+        let upload = name(number);
         let documents: BTreeMap<String, String> = (1..=DOCUMENTS)
             .map(|number| (document(number), format!("<doc n=\"{number}\"/>")))
             .collect();
-        let order = json!({ "batch": batch, "ref": format!("order {number}"), "docs": documents });
-        let message = self.outbox.message(ORDERS).id(&batch).body(order.to_string()).build()?;
+        let order = json!({ "batch": upload, "ref": format!("order {number}"), "docs": documents });
+        let message = self.outbox.message(ORDERS).id(&upload).body(order.to_string()).build()?;
         self.outbox.send_blocking(&transaction, &message).map_err(failed)?;
         self.wake.commit_blocking(transaction).map_err(failed)
     }
 
-    /// Returns the number of batches submitted and finished.
+    /// Returns the number of uploads submitted and finished.
     pub(crate) fn counts(&self) -> Result<(u64, u64)> {
         let count = |sql: &str| self.connection.query_row(sql, [], |row| row.get::<_, i64>(0));
         let counted = count(sql::COUNT).and_then(|all| Ok((all, count(sql::COUNT_FINISHED)?)));
@@ -60,10 +60,10 @@ impl Sender {
         Ok((u64::try_from(all).unwrap_or(0), u64::try_from(ended).unwrap_or(0)))
     }
 
-    /// Whether a batch has finished and its continuation was handled.
-    pub(crate) fn has_ended(&self, batch: &str) -> Result<bool> {
+    /// Whether an upload has finished and its continuation was handled.
+    pub(crate) fn has_ended(&self, upload: &str) -> Result<bool> {
         let found = || -> rusqlite::Result<bool> {
-            let barrier = self.connection.query_row(sql::BARRIER, [batch], |row| {
+            let barrier = self.connection.query_row(sql::BARRIER, [upload], |row| {
                 Ok((row.get::<_, Option<String>>(2)?, row.get::<_, bool>(3)?))
             });
             match barrier.optional()? {
@@ -110,8 +110,8 @@ mod tests {
             add_time(&connection).unwrap();
         }
         connection.query_row(sql::INSERT, [5], |row| row.get::<_, i64>(0)).unwrap();
-        let mut batches = connection.prepare(sql::BATCHES).unwrap();
-        let is_old = batches.query_map([], |row| row.get(2)).unwrap();
+        let mut uploads = connection.prepare(sql::UPLOADS).unwrap();
+        let is_old = uploads.query_map([], |row| row.get(2)).unwrap();
         assert_eq!(is_old.collect::<rusqlite::Result<Vec<bool>>>().unwrap(), [true, false]);
     }
 }

@@ -3,7 +3,7 @@
 //! `sendoff verify` reads the tables itself, so that it does not depend on the store that it
 //! checks.
 
-/// The submitted batches, numbered in commit order.
+/// The submitted uploads, numbered in commit order.
 pub(super) const CREATE: &str = "\
 CREATE TABLE IF NOT EXISTS batches (
   number    INTEGER PRIMARY KEY AUTOINCREMENT,
@@ -25,11 +25,11 @@ pub(super) const COUNT_FINISHED: &str = "\
 SELECT count(*) FROM sendoff_inbox WHERE consumer = 'host.acme' AND source = 'sendoff.barrier'
 AND handled_at > (unixepoch() - 6 * 86400) * 1000000";
 
-/// The last column says whether the batch's barrier may have been deleted after its week.
-pub(super) const BATCHES: &str =
+/// The last column says whether the upload's barrier may have been deleted after its week.
+pub(super) const UPLOADS: &str =
     "SELECT number, documents, at < unixepoch() - 7 * 86400 FROM batches ORDER BY number";
 
-/// A batch's barrier, even if it has expired.
+/// An upload's barrier, even if it has expired.
 pub(super) const BARRIER: &str = "\
 SELECT no, state, continuation_id, gone FROM sendoff_barrier
 WHERE tenant = 'acme' AND id = ?1 ORDER BY no DESC LIMIT 1";

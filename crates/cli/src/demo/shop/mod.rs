@@ -1,21 +1,23 @@
 //! The demo shop: a data directory, a table of orders, and a thread that records each order and its
 //! message in one transaction.
 
-mod batch;
 pub(crate) mod billing;
 pub(crate) mod import;
 mod order;
 mod reader;
 mod sql;
+mod upload;
 mod writer;
 
 use std::path::{Path, PathBuf};
 
 use sendoff::{Error, ErrorKind, Result};
 
-pub(crate) use batch::{Batch, CALLBACK, DONE, Document, NewBatch, SENT, Treatment, name, number};
 pub(crate) use order::{NewOrder, Order};
-pub(crate) use reader::{BatchState, InOutbox, StateReader};
+pub(crate) use reader::{InOutbox, StateReader, UploadState};
+pub(crate) use upload::{
+    CALLBACK, DONE, Document, NewUpload, SENT, Treatment, Upload, name, number,
+};
 pub(crate) use writer::{OrderOutcome, Shop};
 
 use crate::demo::scenario::ScenarioFolder;

@@ -25,9 +25,9 @@ pub(crate) enum InOutbox {
     Quarantined,
 }
 
-/// A batch's state, read from its barrier's rows.
+/// An upload's state, read from its barrier's rows.
 #[derive(Debug)]
-pub(crate) struct BatchState {
+pub(crate) struct UploadState {
     pub(crate) id: String,
     /// How many documents were sent.
     pub(crate) documents: u32,
@@ -69,13 +69,13 @@ impl StateReader {
         Ok(outbox)
     }
 
-    /// Reads the batches in one snapshot.
-    pub(crate) fn batches(&mut self) -> Result<Vec<BatchState>> {
+    /// Reads the uploads in one snapshot.
+    pub(crate) fn uploads(&mut self) -> Result<Vec<UploadState>> {
         let failed = |error| failed(OPERATION, error);
         let transaction = self.0.transaction().map_err(failed)?;
-        let batches = read_batches(&transaction).map_err(failed)?;
+        let uploads = read_uploads(&transaction).map_err(failed)?;
         transaction.finish().map_err(failed)?;
-        Ok(batches)
+        Ok(uploads)
     }
 
     /// Counts the rows of each query in one snapshot. `None` for the data of a demo without billing.
@@ -117,17 +117,17 @@ fn read_after(
     Ok(())
 }
 
-fn read_batches(connection: &Connection) -> rusqlite::Result<Vec<BatchState>> {
+fn read_uploads(connection: &Connection) -> rusqlite::Result<Vec<UploadState>> {
     // An older data directory has no such table.
     let is_there = connection.table_exists(None, "batches")?;
     if !is_there {
         return Ok(Vec::new());
     }
-    let mut members = connection.prepare(sql::BATCH_MEMBERS)?;
+    let mut members = connection.prepare(sql::UPLOAD_MEMBERS)?;
     let mut waits = connection.prepare(sql::IS_IN_OUTBOX)?;
-    let mut select = connection.prepare(sql::BATCHES)?;
+    let mut select = connection.prepare(sql::UPLOADS)?;
     let mut rows = select.query([])?;
-    let mut batches = Vec::new();
+    let mut uploads = Vec::new();
     while let Some(row) = rows.next()? {
         let no: i64 = row.get(2)?;
         let continuation: Option<String> = row.get(4)?;
@@ -135,7 +135,7 @@ fn read_batches(connection: &Connection) -> rusqlite::Result<Vec<BatchState>> {
             Some(id) => waits.query_row([id], |row| row.get::<_, i64>(0))? > 0,
             None => false,
         };
-        batches.push(BatchState {
+        uploads.push(UploadState {
             id: row.get(0)?,
             documents: row.get(1)?,
             state: row.get(3)?,
@@ -145,7 +145,7 @@ fn read_batches(connection: &Connection) -> rusqlite::Result<Vec<BatchState>> {
                 .collect::<rusqlite::Result<_>>()?,
         });
     }
-    Ok(batches)
+    Ok(uploads)
 }
 
 fn read_outbox(connection: &Connection) -> rusqlite::Result<HashMap<String, InOutbox>> {

@@ -28,7 +28,7 @@ pub(super) const ORDERS_AFTER: &str =
 pub(super) const OUTBOX_IDS: &str =
     "SELECT id, held, quarantined_at IS NOT NULL FROM sendoff_outbox WHERE source = ?1";
 
-pub(super) const CREATE_BATCHES: &str = "\
+pub(super) const CREATE_UPLOADS: &str = "\
 CREATE TABLE IF NOT EXISTS batches (
   id        TEXT PRIMARY KEY,
   documents INTEGER NOT NULL
@@ -40,23 +40,23 @@ CREATE TABLE IF NOT EXISTS partner_answers (
   PRIMARY KEY (batch, member)
 ) STRICT, WITHOUT ROWID";
 
-pub(super) const INSERT_BATCH: &str = "INSERT INTO batches (id, documents) VALUES (?1, ?2)";
+pub(super) const INSERT_UPLOAD: &str = "INSERT INTO batches (id, documents) VALUES (?1, ?2)";
 
 pub(super) const SAVE_ANSWER: &str = "\
 INSERT INTO partner_answers (batch, member, ok) VALUES (?1, ?2, 1) ON CONFLICT DO NOTHING";
 
-/// The probe of a batch's barrier. The id needs no escaping: it is generated from letters, digits
+/// The probe of an upload's barrier. The id needs no escaping: it is generated from letters, digits
 /// and a hyphen.
-pub(super) fn probe(batch: &str) -> String {
-    format!("SELECT member, ok FROM partner_answers WHERE batch = '{batch}'")
+pub(super) fn probe(upload: &str) -> String {
+    format!("SELECT member, ok FROM partner_answers WHERE batch = '{upload}'")
 }
 
-pub(super) const BATCHES: &str = "\
+pub(super) const UPLOADS: &str = "\
 SELECT batches.id, batches.documents, barrier.no, barrier.state, barrier.continuation_id
 FROM batches JOIN sendoff_barrier AS barrier ON barrier.id = batches.id
 WHERE barrier.tenant = '' AND NOT barrier.gone ORDER BY batches.id";
 
-pub(super) const BATCH_MEMBERS: &str =
+pub(super) const UPLOAD_MEMBERS: &str =
     "SELECT CAST(name AS TEXT), ok, missing FROM sendoff_barrier_member WHERE barrier = ?1";
 
 pub(super) const IS_IN_OUTBOX: &str =

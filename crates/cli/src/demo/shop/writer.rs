@@ -9,9 +9,9 @@ use sendoff::server::Signer;
 use sendoff::{Error, ErrorKind, Outbox, Result, Wake};
 use tokio::sync::{mpsc, oneshot};
 
-use super::batch::{Batch, Document, NewBatch};
 use super::order::{NewOrder, Order};
-use super::{SOURCE, batch, billing, import, sql};
+use super::upload::{Document, NewUpload, Upload};
+use super::{SOURCE, billing, import, sql, upload};
 use crate::demo::sqlite::failed;
 
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ pub(crate) enum OrderOutcome {
 
 enum Request {
     Place(NewOrder, oneshot::Sender<Result<OrderOutcome>>),
-    Send(NewBatch, Signer, oneshot::Sender<Result<Batch>>),
+    Send(NewUpload, Signer, oneshot::Sender<Result<Upload>>),
     Import(oneshot::Sender<Result<String>>),
     Save(Document, oneshot::Sender<Result<()>>),
     Find(String, oneshot::Sender<Result<Option<Order>>>),
@@ -46,7 +46,7 @@ impl Shop {
     pub(crate) fn open(path: &Path, wake: Wake) -> Result<(Self, JoinHandle<()>)> {
         let connection = connect(path)?;
         let tables =
-            [sql::CREATE_ORDERS, sql::CREATE_BATCHES, billing::TABLES, import::TABLES].join(";");
+            [sql::CREATE_ORDERS, sql::CREATE_UPLOADS, billing::TABLES, import::TABLES].join(";");
         connection
             .execute_batch(&format!("BEGIN IMMEDIATE; {tables}; COMMIT"))
             .map_err(|error| failed("creating the shop's tables", error))?;
@@ -70,12 +70,12 @@ impl Shop {
         self.ask(|answer| Request::Place(order, answer)).await
     }
 
-    /// Sends a batch of documents and creates its barrier, in one transaction.
+    /// Sends an upload of documents and creates its barrier, in one transaction.
     ///
     /// # Errors
-    /// If the batch is invalid or the database fails. Nothing is sent.
-    pub(crate) async fn send_batch(&self, batch: NewBatch, signer: Signer) -> Result<Batch> {
-        self.ask(|answer| Request::Send(batch, signer, answer)).await
+    /// If the upload is invalid or the database fails. Nothing is sent.
+    pub(crate) async fn send_upload(&self, upload: NewUpload, signer: Signer) -> Result<Upload> {
+        self.ask(|answer| Request::Send(upload, signer, answer)).await
     }
 
     /// Starts the import of a price list, and returns its batch's id.
@@ -121,8 +121,8 @@ impl Writer {
             // The caller may be gone, so send errors are ignored.
             match request {
                 Request::Place(order, answer) => drop(answer.send(self.place(order))),
-                Request::Send(batch, signer, answer) => {
-                    drop(answer.send(self.send_batch(batch, &signer)));
+                Request::Send(upload, signer, answer) => {
+                    drop(answer.send(self.send_upload(upload, &signer)));
                 }
                 Request::Import(answer) => drop(answer.send(self.start_import())),
                 Request::Save(document, answer) => drop(answer.send(self.save(&document))),
@@ -167,8 +167,8 @@ impl Writer {
         Ok(OrderOutcome::Committed(placed))
     }
 
-    fn send_batch(&mut self, asked: NewBatch, signer: &Signer) -> Result<Batch> {
-        self.commit("sending an upload", |transaction| batch::send(transaction, signer, asked))
+    fn send_upload(&mut self, asked: NewUpload, signer: &Signer) -> Result<Upload> {
+        self.commit("sending an upload", |transaction| upload::send(transaction, signer, asked))
     }
 
     fn start_import(&mut self) -> Result<String> {
@@ -194,7 +194,7 @@ impl Writer {
 
     fn save(&self, document: &Document) -> Result<()> {
         self.connection
-            .execute(sql::SAVE_ANSWER, (&document.batch, &document.document))
+            .execute(sql::SAVE_ANSWER, (&document.upload, &document.document))
             .map(drop)
             .map_err(|error| failed("saving a reply", error))
     }

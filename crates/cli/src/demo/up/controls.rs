@@ -13,7 +13,7 @@ use sendoff::store::OutboxAdmin;
 use sendoff::{Error, Message, PublishError, Publisher, Result};
 
 use super::metrics::Metrics;
-use crate::demo::shop::NewBatch;
+use crate::demo::shop::NewUpload;
 
 /// Not the shop's source, so discarding an invoice does not fail `sendoff verify`.
 const INVOICES: &str = "shop.invoices";
@@ -138,7 +138,7 @@ impl DemoControls for Controls {
             "break" | "repair" => self.is_mailer_broken.store(name == "break", Ordering::Relaxed),
             "bad" => self.send_bad_message().await?,
             "import" => return self.metrics.start_import().await.map(Some),
-            "batch" => return Ok(Some(self.metrics.send_batch(NewBatch::default()).await?.id)),
+            "batch" => return Ok(Some(self.metrics.send_upload(NewUpload::default()).await?.id)),
             _ => return Err(Error::invalid("running the demo", "there is no such button")),
         }
         Ok(None)

@@ -1,4 +1,4 @@
-//! The demo's JSON API for orders, batches and counters.
+//! The demo's JSON API for orders, imports, uploads and counters.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::metrics::Metrics;
-use crate::demo::shop::{NewBatch, NewOrder, OrderOutcome};
+use crate::demo::shop::{NewOrder, NewUpload, OrderOutcome};
 
 /// The largest request body.
 const BODY_BYTES_MAX: usize = 64 << 10;
@@ -34,10 +34,10 @@ pub(super) fn routes(metrics: Arc<Metrics>, urls: Value) -> Router {
         .route("/orders", post(place))
         .route("/orders/{id}", get(find))
         .route("/imports", post(start_import))
-        .route("/uploads", post(send_batch))
+        .route("/uploads", post(send_upload))
         // The released path of the same request.
-        .route("/batches", post(send_batch))
-        .route("/batches/{id}", get(batch))
+        .route("/batches", post(send_upload))
+        .route("/batches/{id}", get(barrier))
         .method_not_allowed_fallback(wrong_method)
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .with_state(App { metrics, urls })
@@ -139,25 +139,25 @@ async fn start_import(State(app): State<App>) -> Result<Response, Refusal> {
     Ok((StatusCode::CREATED, [("location", place)], Json(json!({ "id": id }))).into_response())
 }
 
-/// Commits a batch of documents for the partner.
-async fn send_batch(
+/// Commits an upload of documents for the partner.
+async fn send_upload(
     State(app): State<App>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
-    let asked: NewBatch =
+    let asked: NewUpload =
         read(body, "an upload", r#"{"documents":1000,"deadline_s":30}, all fields are optional"#)?;
-    let batch = app.metrics.send_batch(asked).await?;
-    let place = format!("/batches/{}", batch.id);
-    Ok((StatusCode::CREATED, [("location", place)], Json(batch)).into_response())
+    let upload = app.metrics.send_upload(asked).await?;
+    let place = format!("/batches/{}", upload.id);
+    Ok((StatusCode::CREATED, [("location", place)], Json(upload)).into_response())
 }
 
-async fn batch(State(app): State<App>, Path(id): Path<String>) -> Result<Response, Refusal> {
-    match app.metrics.batch(&id).await? {
+async fn barrier(State(app): State<App>, Path(id): Path<String>) -> Result<Response, Refusal> {
+    match app.metrics.barrier(&id).await? {
         Some(status) => Ok(Json(status).into_response()),
         None => Err(Refusal::new(
             StatusCode::NOT_FOUND,
             "not_found",
-            "no upload with this id has committed",
+            "no import or upload with this id has committed",
         )),
     }
 }

@@ -17,7 +17,7 @@ use serde::Serialize;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::configuration::duration_text;
-use crate::demo::shop::{Batch, NewBatch, NewOrder, Order, OrderOutcome, SOURCE, Shop};
+use crate::demo::shop::{NewOrder, NewUpload, Order, OrderOutcome, SOURCE, Shop, Upload};
 use crate::exit::Failure;
 use crate::output::{Format, grouped, plural};
 use crate::terminal;
@@ -61,8 +61,9 @@ pub(super) struct Snapshot {
     pub(super) quarantined: u64,
     /// The age of the oldest due message.
     pub(super) lag_ms: u64,
-    /// Batches submitted to the scripts.
-    pub(super) scripts_batches: u64,
+    /// Uploads submitted to the scripts.
+    #[serde(rename = "scripts_batches")]
+    pub(super) scripts_uploads: u64,
     /// Of these, finished with their continuation handled.
     pub(super) scripts_ended: u64,
 }
@@ -104,17 +105,17 @@ impl Metrics {
         close
     }
 
-    /// Sends a batch of documents and creates its barrier.
-    pub(super) async fn send_batch(&self, batch: NewBatch) -> Result<Batch> {
-        self.shop.send_batch(batch, self.signer.clone()).await
+    /// Sends an upload of documents and creates its barrier.
+    pub(super) async fn send_upload(&self, upload: NewUpload) -> Result<Upload> {
+        self.shop.send_upload(upload, self.signer.clone()).await
     }
 
     pub(super) async fn start_import(&self) -> Result<String> {
         self.shop.start_import().await
     }
 
-    /// Returns the status of a batch's barrier.
-    pub(super) async fn batch(&self, id: &str) -> Result<Option<Status>> {
+    /// Returns the status of an import's or an upload's barrier.
+    pub(super) async fn barrier(&self, id: &str) -> Result<Option<Status>> {
         self.store.barrier_status(&BarrierId::new(id)?).await
     }
 
@@ -146,7 +147,7 @@ impl Metrics {
         let stats = self.store.stats().await?;
         let with_deliveries = self.stats().await?;
         let committed_now = self.committed.load(Ordering::Relaxed);
-        let (scripts_batches, scripts_ended) = self.scripts.read();
+        let (scripts_uploads, scripts_ended) = self.scripts.read();
         Ok(Snapshot {
             committed: self.committed_before + committed_now,
             committed_now,
@@ -158,7 +159,7 @@ impl Metrics {
             paused: stats.paused,
             quarantined: with_deliveries.quarantined,
             lag_ms: stats.oldest_due_ms.unwrap_or(0),
-            scripts_batches,
+            scripts_uploads,
             scripts_ended,
         })
     }
@@ -226,10 +227,10 @@ fn line(now: &Snapshot, before: &Snapshot, seconds: f64) -> String {
         duration_text(Duration::from_millis(now.lag_ms)),
         grouped(now.rolled_back_now),
     );
-    if now.scripts_batches > 0 {
-        let (ended, batches) = (grouped(now.scripts_ended), grouped(now.scripts_batches));
-        let noun = plural(now.scripts_batches, "upload", "uploads");
-        text.push_str(&format!("  scripts {ended} of {batches} {noun}"));
+    if now.scripts_uploads > 0 {
+        let (ended, uploads) = (grouped(now.scripts_ended), grouped(now.scripts_uploads));
+        let noun = plural(now.scripts_uploads, "upload", "uploads");
+        text.push_str(&format!("  scripts {ended} of {uploads} {noun}"));
     }
     for (name, count) in [
         ("held", now.held),

@@ -219,6 +219,7 @@ impl Endpoint<'_> {
             "place_an_order": format!("{url}/orders"),
             "one_order": format!("{url}/orders/ID"),
             "start_an_import": format!("{url}/imports"),
+            "send_an_upload": format!("{url}/uploads"),
             "send_a_batch": format!("{url}/batches"),
             "one_batch": format!("{url}/batches/ID"),
             "barriers": format!("{url}/v1/barriers"),

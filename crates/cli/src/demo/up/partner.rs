@@ -105,7 +105,7 @@ impl Partner {
         let Some(number) = number(&document.document) else { return };
         if number % 50 == 11 {
             // Misspell the name. It is rejected and reported as a near miss.
-            let path = format!("/v1/barriers/{}/acks", document.batch);
+            let path = format!("/v1/barriers/{}/acks", document.upload);
             let wrong = json!({ "member": document.document.to_uppercase() }).to_string();
             self.post(&path, &wrong).await;
         }

@@ -1,4 +1,4 @@
-//! Runs the script scenario beside the shop: the host, the batch sender and the partner.
+//! Runs the script scenario beside the shop: the host, the upload sender and the partner.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -15,14 +15,14 @@ use crate::stop::Stop;
 
 /// The partner's poll interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The interval between batches.
+/// The interval between uploads.
 const ORDER: Duration = Duration::from_secs(1);
 /// The interval between counts.
 const COUNT: Duration = Duration::from_millis(500);
 /// The interval between cleanups.
 const TIDY: Duration = Duration::from_secs(10);
 
-/// Batches submitted and finished.
+/// Uploads submitted and finished.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     ordered: AtomicU64,
@@ -38,7 +38,7 @@ impl Counts {
 /// Reads the tenants' counters once the host has started.
 pub(super) type Tenants = Arc<OnceLock<Box<dyn Fn() -> Vec<TenantStats> + Send + Sync>>>;
 
-/// Starts the scenario in the background until `stop`. It submits batches only if `orders` is set.
+/// Starts the scenario in the background until `stop`. It submits uploads only if `orders` is set.
 /// Its failures do not affect the rest of the demo.
 pub(super) fn begin(
     folder: ScenarioFolder,
@@ -92,7 +92,7 @@ fn simulate(
         let answered = partner.answer_all();
         let tidy = is_time(&mut tidied, TIDY);
         let tidied = if tidy {
-            partner.tidy(|batch| sender.has_ended(batch).unwrap_or(false))
+            partner.tidy(|upload| sender.has_ended(upload).unwrap_or(false))
         } else {
             Ok(())
         };

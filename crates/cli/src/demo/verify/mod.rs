@@ -4,11 +4,11 @@
 //! the file, so anything that had left the outbox is in the file. Other deliveries are matched
 //! against orders that committed after the snapshot.
 
-mod batches;
 mod delivered;
 mod handlers;
 mod orders;
 mod scripts;
+mod uploads;
 
 use serde::Serialize;
 
@@ -18,10 +18,10 @@ use crate::demo::shop::{DataFolder, StateReader};
 use crate::exit::{CommandResult, Exit};
 use crate::output::{Format, grouped};
 
-use batches::{Batches, Continuations};
 use handlers::HandlerCheck;
 use orders::{Verification, Verifier};
 use scripts::ScriptCheck;
+use uploads::{Continuations, Uploads};
 
 #[derive(Debug, Serialize)]
 struct Answer<'a> {
@@ -30,7 +30,8 @@ struct Answer<'a> {
     #[serde(flatten)]
     verdict: &'a Verification,
     handlers: &'a HandlerCheck,
-    batches: &'a Batches,
+    #[serde(rename = "batches")]
+    uploads: &'a Uploads,
     scripts: &'a ScriptCheck,
 }
 
@@ -40,7 +41,7 @@ pub(crate) fn run(arguments: &VerifyArguments, format: Format) -> CommandResult 
     let mut reader = StateReader::open(&folder.database())?;
     let mut verifier = Verifier::default();
     let outbox = reader.snapshot(|order| verifier.committed(&order, true))?;
-    let states = reader.batches()?;
+    let states = reader.uploads()?;
     let mut continuations = Continuations::default();
     let leftovers = delivered::read(&folder.delivered(), |delivery| {
         verifier.delivered(delivery);
@@ -48,20 +49,20 @@ pub(crate) fn run(arguments: &VerifyArguments, format: Format) -> CommandResult 
     })?;
     reader.orders_after(verifier.last_number(), |order| verifier.committed(&order, false))?;
     let report = verifier.finish(&outbox, &leftovers);
-    let batches = continuations.check(&states);
+    let uploads = continuations.check(&states);
     let scripted = match scenario::StateReader::open(folder.scenario())? {
-        Some(mut reader) => ScriptCheck::check(&reader.batches()?),
+        Some(mut reader) => ScriptCheck::check(&reader.uploads()?),
         None => ScriptCheck::default(),
     };
     let handlers = HandlerCheck::read(&mut reader)?;
 
-    let ok = report.is_ok() && handlers.is_ok() && batches.is_ok() && scripted.is_ok();
+    let ok = report.is_ok() && handlers.is_ok() && uploads.is_ok() && scripted.is_ok();
     let answer = Answer {
         data: folder.path().display().to_string(),
         ok,
         verdict: &report,
         handlers: &handlers,
-        batches: &batches,
+        uploads: &uploads,
         scripts: &scripted,
     };
     format.answer(&answer, &text(&answer))?;
@@ -69,7 +70,7 @@ pub(crate) fn run(arguments: &VerifyArguments, format: Format) -> CommandResult 
 }
 
 fn text(answer: &Answer<'_>) -> String {
-    let Answer { ok, verdict: report, handlers, batches, scripts: scripted, .. } = *answer;
+    let Answer { ok, verdict: report, handlers, uploads, scripts: scripted, .. } = *answer;
     let mut text = String::new();
     let mut row = |name: &str, count: u64, remark: &str| {
         let gap = if remark.is_empty() { "" } else { "  " };
@@ -104,9 +105,9 @@ fn text(answer: &Answer<'_>) -> String {
             grouped(report.torn_bytes)
         ));
     }
-    text.push_str(&batches_text(batches));
+    text.push_str(&uploads_text(uploads));
     text.push_str(&scripted_text(scripted));
-    for example in report.examples.iter().chain(&batches.examples).chain(&scripted.examples) {
+    for example in report.examples.iter().chain(&uploads.examples).chain(&scripted.examples) {
         text.push_str(&format!("  {example}\n"));
     }
     text.push_str(if ok {
@@ -120,27 +121,27 @@ fn text(answer: &Answer<'_>) -> String {
     text
 }
 
-/// Formats the rows for batches, if any were sent.
-fn batches_text(batches: &Batches) -> String {
-    if batches.sent == 0 {
+/// Formats the rows for uploads, if any were sent.
+fn uploads_text(uploads: &Uploads) -> String {
+    if uploads.sent == 0 {
         return String::new();
     }
     [
-        ("barriers", batches.sent, "sets of documents that the partner acknowledges"),
-        ("continued", batches.continued, "finished, continuation delivered"),
-        ("continuing", batches.continuing, "finished, continuation still in the outbox"),
-        ("open", batches.open, "waiting for acknowledgements"),
-        ("not continued", batches.lost, "finished, continuation lost"),
-        ("twice", batches.double, "continued under more than one id"),
-        ("wrong", batches.wrong, "documents whose outcome differs from the partner's reply"),
-        ("missing", batches.missing, "documents not acknowledged by the deadline"),
+        ("barriers", uploads.sent, "sets of documents that the partner acknowledges"),
+        ("continued", uploads.continued, "finished, continuation delivered"),
+        ("continuing", uploads.continuing, "finished, continuation still in the outbox"),
+        ("open", uploads.open, "waiting for acknowledgements"),
+        ("not continued", uploads.lost, "finished, continuation lost"),
+        ("twice", uploads.double, "continued under more than one id"),
+        ("wrong", uploads.wrong, "documents whose outcome differs from the partner's reply"),
+        ("missing", uploads.missing, "documents not acknowledged by the deadline"),
     ]
     .iter()
     .map(|(name, count, remark)| format!("{name:<14}{:>12}  {remark}\n", grouped(*count)))
     .collect()
 }
 
-/// Formats the rows for the scripts' batches, if any were submitted.
+/// Formats the rows for the scripts' uploads, if any were submitted.
 fn scripted_text(scripted: &ScriptCheck) -> String {
     if scripted.ordered == 0 {
         return String::new();

@@ -1,17 +1,17 @@
-//! Checks the scripts' batches: no document is lost, every reply counts and every barrier
+//! Checks the scripts' uploads: no document is lost, every reply counts and every barrier
 //! continues.
 
 use serde::Serialize;
 
-use crate::demo::scenario::{Batch, Continuation, Document, is_accepted};
+use crate::demo::scenario::{Continuation, Document, Upload, is_accepted};
 
-/// The most faulty batches to name.
+/// The most faulty uploads to name.
 const EXAMPLES_MAX: usize = 10;
 
 /// The result of the check.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct ScriptCheck {
-    /// Batches submitted.
+    /// Uploads submitted.
     pub(super) ordered: u64,
     /// Of these, finished with their continuation handled.
     pub(super) ended: u64,
@@ -25,15 +25,15 @@ pub(super) struct ScriptCheck {
 }
 
 impl ScriptCheck {
-    pub(super) fn check(batches: &[(String, Batch)]) -> Self {
+    pub(super) fn check(uploads: &[(String, Upload)]) -> Self {
         let mut found = Self::default();
-        for (name, batch) in batches {
+        for (name, upload) in uploads {
             found.ordered += 1;
-            match batch {
-                Batch::Ordered => found.under_way += 1,
-                Batch::Expired => found.ended += 1,
-                Batch::Nowhere => found.lost("the order", name),
-                Batch::Sent { documents, continuation } => {
+            match upload {
+                Upload::Ordered => found.under_way += 1,
+                Upload::Expired => found.ended += 1,
+                Upload::Nowhere => found.lost("the order", name),
+                Upload::Sent { documents, continuation } => {
                     found.check_documents(name, documents, continuation.is_some());
                     match continuation {
                         None | Some(Continuation::Waits) => found.under_way += 1,
@@ -46,26 +46,26 @@ impl ScriptCheck {
         found
     }
 
-    fn check_documents(&mut self, batch: &str, documents: &[(u32, Document)], ended: bool) {
+    fn check_documents(&mut self, upload: &str, documents: &[(u32, Document)], ended: bool) {
         for (number, document) in documents {
             match document {
                 Document::Resolved(ok) if *ok == is_accepted(*number) => {}
                 Document::UnderWay if !ended => {}
                 Document::Nowhere | Document::OutOfStore if !ended => {
-                    self.lost("a document", batch)
+                    self.lost("a document", upload)
                 }
                 // A wrong outcome, or none although the barrier has ended.
                 _ => {
                     self.wrong += 1;
-                    self.example(format!("wrong outcome in: {batch}"));
+                    self.example(format!("wrong outcome in: {upload}"));
                 }
             }
         }
     }
 
-    fn lost(&mut self, what: &str, batch: &str) {
+    fn lost(&mut self, what: &str, upload: &str) {
         self.lost += 1;
-        self.example(format!("lost: {what} of {batch}"));
+        self.example(format!("lost: {what} of {upload}"));
     }
 
     fn example(&mut self, text: String) {
@@ -84,26 +84,26 @@ impl ScriptCheck {
 mod tests {
     use super::*;
 
-    fn sent(third: Document, continuation: Option<Continuation>) -> Batch {
+    fn sent(third: Document, continuation: Option<Continuation>) -> Upload {
         let well = |number| (number, Document::Resolved(true));
-        Batch::Sent { documents: vec![well(1), well(2), (3, third)], continuation }
+        Upload::Sent { documents: vec![well(1), well(2), (3, third)], continuation }
     }
 
-    fn check(batch: Batch) -> ScriptCheck {
-        ScriptCheck::check(&[("b".to_owned(), batch)])
+    fn check(upload: Upload) -> ScriptCheck {
+        ScriptCheck::check(&[("b".to_owned(), upload)])
     }
 
     #[test]
     fn documents_in_progress_are_not_lost() {
         let refused = Document::Resolved(false);
-        for (batch, ended) in [
-            (Batch::Ordered, 0),
-            (Batch::Expired, 1),
+        for (upload, ended) in [
+            (Upload::Ordered, 0),
+            (Upload::Expired, 1),
             (sent(Document::UnderWay, None), 0),
             (sent(refused, Some(Continuation::Waits)), 0),
             (sent(refused, Some(Continuation::Handled)), 1),
         ] {
-            let found = check(batch);
+            let found = check(upload);
             assert!(found.is_ok(), "{found:?}");
             assert_eq!((found.ended, found.under_way), (ended, 1 - ended), "{found:?}");
         }
@@ -112,7 +112,7 @@ mod tests {
     #[test]
     fn missing_documents_and_wrong_outcomes_fail() {
         let refused = Document::Resolved(false);
-        assert_eq!(check(Batch::Nowhere).lost, 1);
+        assert_eq!(check(Upload::Nowhere).lost, 1);
         assert_eq!(check(sent(Document::Nowhere, None)).lost, 1);
         assert_eq!(check(sent(refused, Some(Continuation::Nowhere))).lost, 1);
         assert_eq!(check(sent(Document::Resolved(true), None)).wrong, 1);

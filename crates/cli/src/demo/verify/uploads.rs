@@ -1,4 +1,4 @@
-//! Checks that each finished batch has one continuation and the outcomes that the partner gave.
+//! Checks that each finished upload has one continuation and the outcomes that the partner gave.
 
 use std::collections::{HashMap, HashSet};
 
@@ -6,16 +6,16 @@ use sendoff::barrier::Continuation;
 use serde::Serialize;
 
 use super::delivered::Delivery;
-use crate::demo::shop::{BatchState, DONE, Treatment, name};
+use crate::demo::shop::{DONE, Treatment, UploadState, name};
 use crate::output::shown;
 
-/// The most faulty batches to name.
+/// The most faulty uploads to name.
 const EXAMPLES_MAX: usize = 10;
 
 /// The result of the check.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Batches {
-    /// Batches in the database.
+pub(super) struct Uploads {
+    /// Uploads in the database.
     pub(super) sent: u64,
     /// Of these, finished with one delivered continuation.
     pub(super) continued: u64,
@@ -29,12 +29,12 @@ pub(super) struct Batches {
     pub(super) double: u64,
     /// Documents whose outcome differs from the partner's reply.
     pub(super) wrong: u64,
-    /// Documents marked missing when the deadline closed their batch.
+    /// Documents marked missing when the deadline closed their upload.
     pub(super) missing: u64,
     pub(super) examples: Vec<String>,
 }
 
-/// The ids of the delivered continuations, by batch.
+/// The ids of the delivered continuations, by upload.
 #[derive(Debug, Default)]
 pub(super) struct Continuations(HashMap<String, HashSet<String>>);
 
@@ -50,30 +50,30 @@ impl Continuations {
         }
     }
 
-    /// Checks the batches, which must have been read before the file.
-    pub(super) fn check(&self, states: &[BatchState]) -> Batches {
-        let mut found = Batches::default();
+    /// Checks the uploads, which must have been read before the file.
+    pub(super) fn check(&self, states: &[UploadState]) -> Uploads {
+        let mut found = Uploads::default();
         for state in states {
             self.check_one(state, &mut found);
         }
         found
     }
 
-    fn check_one(&self, batch: &BatchState, found: &mut Batches) {
+    fn check_one(&self, upload: &UploadState, found: &mut Uploads) {
         found.sent += 1;
-        let continuations = self.0.get(&batch.id).map_or(0, HashSet::len);
-        let ended = matches!(batch.state.as_str(), "complete" | "deadline");
+        let continuations = self.0.get(&upload.id).map_or(0, HashSet::len);
+        let ended = matches!(upload.state.as_str(), "complete" | "deadline");
         match (ended, continuations) {
-            (_, 2..) => found.note("continued twice", batch, |found| &mut found.double),
+            (_, 2..) => found.note("continued twice", upload, |found| &mut found.double),
             (true, 1) => found.continued += 1,
-            (true, _) if batch.continuation_waits => found.continuing += 1,
-            (true, _) => found.note("not continued", batch, |found| &mut found.lost),
-            // The batch may have finished since it was read, so a continuation is no error.
+            (true, _) if upload.continuation_waits => found.continuing += 1,
+            (true, _) => found.note("not continued", upload, |found| &mut found.lost),
+            // The upload may have finished since it was read, so a continuation is no error.
             (false, _) => found.open += 1,
         }
         let outcomes: HashMap<&str, (Option<bool>, bool)> =
-            batch.members.iter().map(|(name, ok, gone)| (name.as_str(), (*ok, *gone))).collect();
-        for number in 1..=batch.documents {
+            upload.members.iter().map(|(name, ok, gone)| (name.as_str(), (*ok, *gone))).collect();
+        for number in 1..=upload.documents {
             let (ok, missing) = outcomes.get(name(number).as_str()).copied().unwrap_or_default();
             found.missing += u64::from(missing);
             let right = match (ok, missing) {
@@ -87,22 +87,22 @@ impl Continuations {
                 },
             };
             if !right {
-                found.note("wrong outcome in", batch, |found| &mut found.wrong);
+                found.note("wrong outcome in", upload, |found| &mut found.wrong);
             }
         }
     }
 }
 
-impl Batches {
+impl Uploads {
     /// Whether the guarantees held.
     pub(super) fn is_ok(&self) -> bool {
         [self.lost, self.double, self.wrong].iter().all(|count| *count == 0)
     }
 
-    fn note(&mut self, what: &str, batch: &BatchState, which: fn(&mut Self) -> &mut u64) {
+    fn note(&mut self, what: &str, upload: &UploadState, which: fn(&mut Self) -> &mut u64) {
         *which(self) += 1;
         if self.examples.len() < EXAMPLES_MAX {
-            self.examples.push(format!("{what}: {}", shown(&batch.id)));
+            self.examples.push(format!("{what}: {}", shown(&upload.id)));
         }
     }
 }
@@ -111,8 +111,8 @@ impl Batches {
 mod tests {
     use super::*;
 
-    fn batch(state: &str, waits: bool) -> BatchState {
-        BatchState {
+    fn upload(state: &str, waits: bool) -> UploadState {
+        UploadState {
             id: "b".into(),
             documents: 3,
             state: state.into(),
@@ -125,7 +125,7 @@ mod tests {
         }
     }
 
-    fn check(batch: BatchState, continuations: &[&str]) -> Batches {
+    fn check(upload: UploadState, continuations: &[&str]) -> Uploads {
         let mut seen = Continuations::default();
         for id in continuations {
             let line = serde_json::json!({
@@ -134,31 +134,31 @@ mod tests {
             });
             seen.delivered(&serde_json::from_value(line).unwrap());
         }
-        seen.check(&[batch])
+        seen.check(&[upload])
     }
 
     #[test]
     fn redelivered_continuation_counts_once() {
-        let found = check(batch("deadline", false), &["c", "c"]);
+        let found = check(upload("deadline", false), &["c", "c"]);
         assert!(found.is_ok(), "{found:?}");
         assert_eq!((found.continued, found.missing), (1, 1));
-        assert_eq!(check(batch("deadline", true), &[]).continuing, 1);
-        assert_eq!(check(batch("open", false), &[]).open, 1);
+        assert_eq!(check(upload("deadline", true), &[]).continuing, 1);
+        assert_eq!(check(upload("open", false), &[]).open, 1);
     }
 
     #[test]
     fn missing_or_second_continuation_fails() {
-        assert_eq!(check(batch("deadline", false), &[]).lost, 1);
-        assert_eq!(check(batch("deadline", false), &["c", "d"]).double, 1);
+        assert_eq!(check(upload("deadline", false), &[]).lost, 1);
+        assert_eq!(check(upload("deadline", false), &["c", "d"]).double, 1);
     }
 
     #[test]
     fn outcome_must_match_the_partners() {
-        let mut failed = batch("deadline", false);
+        let mut failed = upload("deadline", false);
         failed.members[0].1 = Some(false);
         assert_eq!(check(failed, &["c"]).wrong, 1);
-        assert_eq!(check(batch("complete", false), &["c"]).wrong, 1, "a pending one");
-        let mut cut = batch("deadline", false);
+        assert_eq!(check(upload("complete", false), &["c"]).wrong, 1, "a pending one");
+        let mut cut = upload("deadline", false);
         cut.members.pop();
         assert_eq!(check(cut, &["c"]).wrong, 1);
     }

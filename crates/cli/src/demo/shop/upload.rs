@@ -1,4 +1,4 @@
-//! Sends a batch of documents and creates its barrier in one transaction.
+//! Sends an upload of documents and creates its barrier in one transaction.
 //!
 //! The simulated partner's behaviour depends only on a document's number, so it can be verified.
 
@@ -19,7 +19,7 @@ use crate::secret;
 pub(crate) const SOURCE_DOCUMENTS: &str = "shop.documents";
 /// The topic of a document for the partner.
 pub(crate) const SENT: &str = "documents.sent";
-/// The topic of a batch's continuation.
+/// The topic of an upload's continuation.
 pub(crate) const DONE: &str = "batches.done";
 /// The header with the path and query of the partner's callback.
 pub(crate) const CALLBACK: &str = "callback";
@@ -29,17 +29,17 @@ const DOCUMENTS_MAX: u32 = 10_000;
 const DEADLINE_S_DEFAULT: u64 = 30;
 const OPERATION: &str = "sending an upload";
 
-/// The request for a batch.
+/// The request for an upload.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct NewBatch {
+pub(crate) struct NewUpload {
     documents: Option<u32>,
     deadline_s: Option<u64>,
 }
 
-/// A batch that committed.
+/// An upload that committed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) struct Batch {
+pub(crate) struct Upload {
     /// Its id, which is its barrier's.
     pub(crate) id: String,
     pub(crate) documents: u32,
@@ -47,7 +47,8 @@ pub(crate) struct Batch {
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Document {
-    pub(crate) batch: String,
+    #[serde(rename = "batch")]
+    pub(crate) upload: String,
     pub(crate) document: String,
 }
 
@@ -85,54 +86,54 @@ impl Treatment {
     }
 }
 
-/// Writes a batch's row, its barrier, and one message per document with its callback URL.
+/// Writes an upload's row, its barrier, and one message per document with its callback URL.
 pub(super) fn send(
     transaction: &Transaction<'_>,
     signer: &Signer,
-    asked: NewBatch,
-) -> Result<Batch> {
+    asked: NewUpload,
+) -> Result<Upload> {
     let documents = asked.documents.unwrap_or(DOCUMENTS_DEFAULT);
     if documents == 0 || documents > DOCUMENTS_MAX {
         let why = format!("`documents` must be 1 to {DOCUMENTS_MAX}");
         return Err(Error::invalid(OPERATION, why));
     }
     let deadline = Duration::from_secs(asked.deadline_s.unwrap_or(DEADLINE_S_DEFAULT));
-    let batch = Batch { id: format!("upload-{}", &secret::random_text()?[..12]), documents };
+    let upload = Upload { id: format!("upload-{}", &secret::random_text()?[..12]), documents };
     let members: Vec<MemberName> =
         (1..=documents).map(|number| MemberName::new(name(number))).collect::<Result<_>>()?;
 
     let barriers = Barriers::new();
     let plan = barriers
-        .plan(batch.id.as_str())?
+        .plan(upload.id.as_str())?
         .members(&members)
         .continue_with(DONE)
         .state(sendoff::barrier::Json::parse(json!({ "documents": documents }).to_string())?)
         .deadline(deadline)
         .on_deadline(OnDeadline::Continue)
-        .probe(Probe::Sql(sql::probe(&batch.id)))
+        .probe(Probe::Sql(sql::probe(&upload.id)))
         .build()
         .map_err(|refusal| Error::invalid(OPERATION, refusal.to_string()))?;
     barriers.create_blocking(transaction, &plan).map_err(|error| refused(OPERATION, error))?;
     let status = barriers
-        .status_blocking(transaction, &batch.id)
+        .status_blocking(transaction, &upload.id)
         .map_err(|error| refused(OPERATION, error))?;
     let Some(status) = status else {
         return Err(Error::invalid(OPERATION, "its barrier was not found"));
     };
-    let id = barriers.id(batch.id.as_str())?;
+    let id = barriers.id(upload.id.as_str())?;
     let tokens = signer.tokens(&id, &status, &members, sendoff::barrier::LIVES);
 
     let outbox = Outbox::new(SOURCE_DOCUMENTS);
     let messages: Vec<Message> = (1..=documents)
         .zip(tokens)
         .map(|(number, token)| {
-            let document = Document { batch: batch.id.clone(), document: name(number) };
+            let document = Document { upload: upload.id.clone(), document: name(number) };
             let body = serde_json::to_vec(&document).map_err(|error| {
                 Error::invalid(OPERATION, "a document cannot be encoded").caused_by(error)
             })?;
             outbox
                 .message(SENT)
-                .id(format!("{}/{}", document.batch, document.document))
+                .id(format!("{}/{}", document.upload, document.document))
                 .header("content-type", "application/json")
                 .header(CALLBACK, token.path)
                 .body(body)
@@ -141,9 +142,9 @@ pub(super) fn send(
         .collect::<Result<_>>()?;
     outbox.send_all_blocking(transaction, &messages).map_err(|error| failed(OPERATION, error))?;
     transaction
-        .execute(sql::INSERT_BATCH, (&batch.id, documents))
+        .execute(sql::INSERT_UPLOAD, (&upload.id, documents))
         .map_err(|error| failed(OPERATION, error))?;
-    Ok(batch)
+    Ok(upload)
 }
 
 #[cfg(test)]
