@@ -43,7 +43,7 @@ enum Scope {
 pub(super) enum Failure {
     Final(PublishError),
     /// Its producer was retired before the record left, or [skipped](SKIPPED) it. It is sent again.
-    Displaced,
+    NotStored,
     /// The broker rejected a whole batch.
     Rejected(Code),
 }
@@ -107,7 +107,7 @@ impl Client {
             return Err(PublishError::unreachable(error.detail()).into());
         }
         let partitions = partitions.map_err(|code| match code {
-            Code::PurgeQueue => Failure::Displaced,
+            Code::PurgeQueue => Failure::NotStored,
             _ => self.hold(topic, Scope::Topic, &unusable(topic, code, "Write")).into(),
         })?;
         let partition = self.partition(&partitions, record)?;
@@ -181,7 +181,7 @@ impl Client {
             | Code::InvalidTimestamp
             | Code::InvalidTopic
             | Code::PolicyViolation => Failure::Rejected(code),
-            SKIPPED => Failure::Displaced,
+            SKIPPED => Failure::NotStored,
             Code::ThrottlingQuotaExceeded => PublishError::new(THROTTLED, code.to_string()).into(),
             Code::QueueFull => {
                 let class = PublishClass::Throttled { wait: Duration::from_millis(100) };
@@ -216,7 +216,7 @@ impl Client {
                 let unsent = matches!(code, Code::PurgeQueue | Code::Fatal);
                 match producer.failure() {
                     Some(error) => error.clone().into(),
-                    None if unsent => Failure::Displaced,
+                    None if unsent => Failure::NotStored,
                     None => PublishError::new(PublishClass::Lost, code.to_string()).into(),
                 }
             }
@@ -284,7 +284,7 @@ impl Client {
                     return Err(self.rejection(message, code));
                 }
                 Err(Failure::Rejected(_)) => mode = Mode::Isolated,
-                Err(Failure::Displaced) => {}
+                Err(Failure::NotStored) => {}
             }
             // Timing out on the next producer would retire that one too.
             if Instant::now() + self.address.properties.delivery_timeout / 2 > deadline {
