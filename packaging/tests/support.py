@@ -33,9 +33,9 @@ def wait_until(condition: Callable[[], object]) -> None:
         time.sleep(0.1)
 
 
-def save_readme_program(name: str) -> str:
-    """Saves a program in the working folder, exactly as the README prints it. Returns the output that the README shows."""
-    readme = (Path(__file__).parents[2] / "README.md").read_text()
+def save_readme_program(name: str, folder: str = ".") -> str:
+    """Saves a program from the README in `folder` to the working folder. Returns the output that the README shows."""
+    readme = (Path(__file__).parents[2] / folder / "README.md").read_text()
     program, output = re.search(rf"file={name}\n(.*?)```.*?```text output\n(.*?)```", readme, re.DOTALL).groups()
     Path(name).write_text(program)
     return output

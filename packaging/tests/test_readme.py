@@ -1,4 +1,4 @@
-"""The README's programs, each in an empty folder with nothing but the packages."""
+"""The READMEs' programs, each in an empty folder with nothing but the packages."""
 
 import os
 import subprocess
@@ -22,5 +22,5 @@ def test_the_node_program(monkeypatch):
     monkeypatch.setenv("PATH", f"{os.environ['SENDOFF_TEST_TOOLS']}/node-22/bin", prepend=":")
     patterns = ("sendoff-cli-[0-9]*.tgz", "sendoff-cli-linux-*.tgz", "sendoff-[0-9]*.tgz")
     run("npm", "install", "--no-audit", "--prefix", ".", "better-sqlite3@13", *map(package, patterns))
-    expected = save_readme_program("hello.mjs")
+    expected = save_readme_program("hello.mjs", "clients/typescript")
     assert prints("node", "hello.mjs") == expected
