@@ -3,7 +3,7 @@
 use sendoff::Error;
 use sendoff::relay::TARGET_DEFAULT;
 use sendoff::server::operations::{pauses, subscribers};
-use sendoff::store::delivery::Subscribers;
+use sendoff::store::delivery::{SubscriberStatus, Subscribers};
 use sendoff::store::{PauseScope, PauseStatus};
 use serde_json::json;
 
@@ -71,9 +71,11 @@ pub(crate) async fn list(configuration: &Configuration, format: Format) -> Comma
     let store = Store::open(configuration, false)?;
     store.check_schema().await?;
     let pauses = store.active_pauses().await?;
-    let mut text = if pauses.is_empty() { String::new() } else { text(&pauses) };
+    let subscribers = subscribers::if_readable(&store, 1).await?;
+
+    let mut text = if pauses.is_empty() { String::new() } else { text(&pauses, &subscribers) };
     let mut throttled = Vec::new();
-    for one in subscribers::if_readable(&store, 1).await? {
+    for one in subscribers {
         let Some(until) = one.throttled_until else { continue };
         text.push_str(&format!(
             "subscriber {} has paused itself until {until:.0}\n",
@@ -89,12 +91,12 @@ pub(crate) async fn list(configuration: &Configuration, format: Format) -> Comma
     Ok(Exit::Done)
 }
 
-fn text(pauses: &[PauseStatus]) -> String {
+fn text(pauses: &[PauseStatus], subscribers: &[SubscriberStatus]) -> String {
     let rows: Vec<Vec<String>> = pauses
         .iter()
         .map(|pause| {
             vec![
-                pause.kind.to_owned(),
+                pauses::shown_kind(pause, subscribers).to_owned(),
                 shown(&pause.name),
                 grouped(pause.parked),
                 grouped(pause.held),
@@ -103,7 +105,7 @@ fn text(pauses: &[PauseStatus]) -> String {
             ]
         })
         .collect();
-    table(&["kind", "name", "parked", "held behind", "since", "reason"], &rows)
+    table(&["kind", "name", "paused", "held behind", "since", "reason"], &rows)
 }
 
 /// A relay that polls an external table reads no pauses. One that is started with `--mode wal` does,

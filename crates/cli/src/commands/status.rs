@@ -180,7 +180,7 @@ async fn counts(counted: &Counted) -> Result<(Counts, String, Conditions)> {
     };
     let status =
         Status { store: store.shown.clone(), stats, delayed, inbox_quarantined, holders, pauses };
-    let text = text::counts(&status);
+    let text = text::counts(&status, &conditions.subscribers);
     Ok((Counts::Store(Box::new(status)), text, conditions))
 }
 

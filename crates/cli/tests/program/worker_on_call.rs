@@ -66,6 +66,16 @@ fn each_subscribers_outcome_is_found_by_id_key_and_topic() {
         assert!(folder.run(&["pause", "--subscriber", "emial"]).err.contains("no subscriber"));
         run(folder, "pause --subscriber email");
         assert_eq!(run(folder, "subscribers show email")["subscriber"]["state"], "paused");
+
+        assert_eq!(run(folder, "pauses")["pauses"][0]["kind"], "target", "the released JSON");
+        for (command, expected) in [
+            ("pauses", "subscriber  email"),
+            ("status", "subscriber email: "),
+            ("doctor", "subscriber email since"),
+        ] {
+            let printed = folder.run(&[command]).out;
+            assert!(printed.contains(expected), "{printed}");
+        }
     });
 }
 

@@ -10,7 +10,7 @@ use sendoff_core::store::{Finding, Grade, Stall, StallCause, Stats};
 use super::COUNT_MAX;
 use super::display::grouped;
 use super::health::{WORKER, inbox_quarantine, messages_are};
-use super::pauses::{is_capped, list_capped};
+use super::pauses::{is_capped, list_capped, shown_kind};
 use super::sample::Sample;
 use super::subscribers;
 
@@ -42,7 +42,7 @@ pub async fn examine(store: &Store, limits: &Limits) -> Vec<Finding> {
         let next = "run `sendoff messages list --inbox`, fix the cause, then requeue them";
         Finding::warning("inbox-quarantined", inbox_quarantine(count), next)
     }));
-    findings.extend(pauses(store).await);
+    findings.extend(pauses(store, &subscribers).await);
 
     let problems = subscribers.iter().filter_map(SubscriberStatus::problem);
     findings.extend(problems.map(|one| Finding::warning("subscriber", one.detail, one.advice)));
@@ -98,7 +98,7 @@ pub fn stalled(stall: &Stall) -> Finding {
 }
 
 /// Reports active pauses. Errors are ignored, because the earlier checks report a failing store.
-async fn pauses(store: &Store) -> Option<Finding> {
+async fn pauses(store: &Store, subscribers: &[SubscriberStatus]) -> Option<Finding> {
     let pauses = list_capped(store).await.unwrap_or_default();
     let first = pauses.first()?;
     let paused: u64 = pauses.iter().map(|pause| pause.parked).sum();
@@ -108,7 +108,7 @@ async fn pauses(store: &Store) -> Option<Finding> {
         messages_are(paused, pauses.iter().any(is_capped).then_some(COUNT_MAX), "paused"),
         if held >= COUNT_MAX.into() { "at least " } else { "" },
         grouped(held),
-        first.kind,
+        shown_kind(first, subscribers),
         first.name,
         first.paused_at,
         if pauses.len() > 1 { format!(", and {} more", pauses.len() - 1) } else { String::new() },

@@ -1,6 +1,7 @@
 //! Lists and ends pauses.
 
 use sendoff_core::backend::Store;
+use sendoff_core::store::delivery::SubscriberStatus;
 use sendoff_core::store::{PauseScope, PauseStatus};
 use sendoff_core::{Error, ErrorKind, Result};
 
@@ -22,6 +23,12 @@ pub(crate) async fn list_capped(store: &Store) -> Result<Vec<PauseStatus>> {
 /// Whether the counts from [`list_capped`] are lower bounds.
 pub(crate) fn is_capped(pause: &PauseStatus) -> bool {
     pause.parked.max(pause.held) >= COUNT_MAX.into()
+}
+
+/// The kind to show to an operator. The store keeps a subscriber's pause as that of a target.
+pub fn shown_kind(pause: &PauseStatus, subscribers: &[SubscriberStatus]) -> &'static str {
+    let names_subscriber = subscribers.iter().any(|subscriber| subscriber.name == pause.name);
+    if pause.kind == "target" && names_subscriber { "subscriber" } else { pause.kind }
 }
 
 /// Ends one pause, which must exist, or all. Returns how many ended.

@@ -5,7 +5,9 @@ use std::time::Duration;
 use sendoff::external::HiddenRows;
 use sendoff::server::operations::display::qualified;
 use sendoff::server::operations::health::Health;
+use sendoff::server::operations::pauses::shown_kind;
 use sendoff::server::operations::sample::INBOX_COUNT_MAX;
+use sendoff::store::delivery::SubscriberStatus;
 use sendoff::store::{Finding, Holder, Place, SlotStatus, Stall, Stats};
 
 use super::Status;
@@ -44,7 +46,7 @@ pub(super) fn attention(finding: &Finding) -> String {
     format!("ATTENTION    {found}\n             -> {next}\n")
 }
 
-pub(super) fn counts(status: &Status) -> String {
+pub(super) fn counts(status: &Status, subscribers: &[SubscriberStatus]) -> String {
     let Status { stats, delayed, inbox_quarantined, holders, pauses, .. } = status;
     let mut text =
         format!("pending      {}  (due {})\n", grouped(stats.pending), grouped(stats.due));
@@ -60,7 +62,8 @@ pub(super) fn counts(status: &Status) -> String {
     text.extend(holders.iter().map(holder));
     text.push_str(&format!("paused       {}\n", listed(Place::Paused, stats.paused)));
     for pause in pauses {
-        let (kind, name) = (&pause.kind, shown(&pause.name));
+        let kind = shown_kind(pause, subscribers);
+        let name = shown(&pause.name);
         let (paused, held) = (grouped(pause.parked), grouped(pause.held));
         text.push_str(&format!("             {kind} {name}: {paused}, and {held} held behind\n"));
     }

@@ -9,15 +9,13 @@ use crate::console::rows::subscriber_link;
 use crate::console::widgets::{action, at_least, badge, capped, empty, name, pager, table, time};
 use crate::operations::COUNT_MAX;
 use crate::operations::display::qualified;
-use crate::operations::pauses::is_capped;
+use crate::operations::pauses::{is_capped, shown_kind};
 
 pub(super) async fn content(context: &Context) -> Result<Markup> {
     let (pauses, next) = context.filters::<Paging>()?.of(context.service.pauses().await?)?;
     let subscribers = context.service.subscribers().await?;
     let rows = pauses.iter().map(|pause| {
-        let is_subscriber =
-            pause.kind == "target" && subscribers.iter().any(|one| one.name == pause.name);
-        let kind = if is_subscriber { "subscriber" } else { pause.kind };
+        let kind = shown_kind(pause, &subscribers);
         [
             html! { (name(&qualified(&pause.name))) small { (pause.reason) } },
             badge("warn", kind),
