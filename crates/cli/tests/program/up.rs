@@ -120,6 +120,26 @@ fn an_order_over_http_is_recorded_and_delivered_and_a_rejected_one_never_leaves(
 }
 
 #[test]
+fn a_paused_subscribers_deliveries_are_counted_as_in_status() {
+    let folder = Folder::new();
+    let up = Up::start(&folder, &["--port", "0", "--rate", "0"]);
+    let store = "--store=sqlite:sendoff-data/shop.db";
+    folder.run(&["pause", "--subscriber", "billing", store]).ok();
+
+    // The worker may still bill orders until it learns of the pause.
+    until("an order waits for billing", || {
+        assert_eq!(request(up.port(), "POST", "/orders", br#"{"customer":"ada"}"#).0, 201);
+        up.metrics()["paused"] != 0
+    });
+    until("the counts agree", || {
+        let status = folder.run(&["status", "--json", store]).json();
+        let metrics = up.metrics();
+        metrics["paused"] == status["paused"] && metrics["held"] == status["held"]
+    });
+    up.stop();
+}
+
+#[test]
 fn invalid_order_is_refused_in_json_and_changes_nothing() {
     let folder = Folder::new();
     let up = Up::start(&folder, &["--port", "0", "--rate", "0"]);
@@ -174,6 +194,7 @@ fn second_demo_in_the_same_folder_is_refused() {
     let up = Up::start(&folder, &["--port", "0", "--rate", "0"]);
     let output = folder.run(&["up", "--port", "0", "--rate", "0", "--json"]);
     assert_eq!((output.code, &output.error()["kind"]), (1, &Value::from("locked")), "{output:?}");
+    assert!(output.error().to_string().contains("--data"), "{output:?}");
     assert_eq!(up.metrics()["committed"], 0);
     up.stop();
 }

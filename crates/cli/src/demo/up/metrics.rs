@@ -54,10 +54,9 @@ pub(super) struct Snapshot {
     pub(super) delivered: u64,
     /// Messages in the outbox, without the subscribers' deliveries.
     pub(super) pending: u64,
-    /// Messages behind an earlier one of the same customer.
+    /// This count and the next two include deliveries, as in `sendoff status`.
     pub(super) held: u64,
     pub(super) paused: u64,
-    /// Messages and deliveries, as in `sendoff status`.
     pub(super) quarantined: u64,
     /// The age of the oldest due message.
     pub(super) lag_ms: u64,
@@ -155,8 +154,8 @@ impl Metrics {
             failed_now: self.failed.load(Ordering::Relaxed),
             delivered: self.count_delivered()?,
             pending: stats.pending,
-            held: stats.held,
-            paused: stats.paused,
+            held: with_deliveries.held,
+            paused: with_deliveries.paused,
             quarantined: with_deliveries.quarantined,
             lag_ms: stats.oldest_due_ms.unwrap_or(0),
             scripts_uploads,

@@ -60,7 +60,7 @@ pub(crate) async fn run(
     let patience = settings.cancel_after;
     let folder = DataFolder::make(&arguments.data)?;
     // Open this first: its lock detects another `up` in the same directory.
-    let publisher = Arc::new(FaultyTarget::new(FilePublisher::open(folder.delivered())?));
+    let publisher = Arc::new(FaultyTarget::new(open_target(&folder)?));
     folder.warn_of_missing_database();
     let store = open_store(configuration, &folder).await?;
     let listener = loopback::on(arguments.port).await?;
@@ -130,6 +130,15 @@ pub(crate) async fn run(
         tokio::time::timeout(patience, tokio::task::spawn_blocking(move || writer.join())).await;
     endpoint.print_summary(&first, &last, &counters, format)?;
     Ok(if drained { Exit::Done } else { Exit::GaveUp })
+}
+
+fn open_target(folder: &DataFolder) -> Result<FilePublisher> {
+    FilePublisher::open(folder.delivered()).map_err(|error| match error.kind() {
+        ErrorKind::Locked => {
+            error.advice("stop the other demo, or choose another folder with --data")
+        }
+        _ => error,
+    })
 }
 
 async fn open_store(
