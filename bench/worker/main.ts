@@ -12,12 +12,13 @@ import { type Figures, meter } from "./meter.ts";
 import { printRuns, printTargets, printVerdicts, type Runs } from "./report.ts";
 import { measureSchedules, printSchedules, scheduleVerdicts } from "./schedules.ts";
 import { GO_SIDES, SIDES } from "./sides.ts";
+import { printSizing } from "./sizing.ts";
 import { printSnapshot } from "./snapshot.ts";
 import { isNeeded, type Series } from "./targets.ts";
 import { TRAFFIC, type Traffic, WORKLOADS } from "./workloads.ts";
 
 const [flag, text] = [{ type: "boolean" }, { type: "string" }] as const;
-const options = { quick: flag, json: flag, idle: flag, far: flag, kafka: flag, snapshot: flag, schedules: flag, targets: flag, only: text, rounds: text, traffic: text, rate: text };
+const options = { quick: flag, json: flag, idle: flag, far: flag, kafka: flag, sizing: flag, snapshot: flag, schedules: flag, targets: flag, only: text, rounds: text, traffic: text, rate: text };
 const { values, positionals } = parseArgs({ options, allowPositionals: true });
 const rounds = Number(values.rounds ?? (values.quick ? 1 : 5));
 const traffics = (values.traffic?.split(",") ?? TRAFFIC) as Traffic[];
@@ -34,7 +35,8 @@ if (values.idle) await printIdle(admin, url, values.quick ? 5 : 30);
 if (values.far) await printFar(admin, url, rounds, values.quick ? 5 : 11);
 if (values.snapshot) await printSnapshot(admin, url, values.quick ? 3 : 20);
 if (values.kafka) await printKafka(admin, url, rounds, values.quick ? 100_000 : 1_000_000);
-if (values.idle || values.far || values.kafka || values.snapshot) process.exit(0);
+if (values.sizing) await printSizing(admin, url, rounds);
+if (values.idle || values.far || values.kafka || values.sizing || values.snapshot) process.exit(0);
 
 function beside(file: string): string {
   return fileURLToPath(new URL(file, import.meta.url));
