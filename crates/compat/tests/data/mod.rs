@@ -17,6 +17,7 @@ use sendoff::store::{
     Which,
 };
 use sendoff::{ErrorKind, Message, Relay};
+use sendoff_conformance::cases::scaled;
 use sendoff_conformance::servers::Calls;
 
 use crate::migrations::RELEASES;
@@ -50,9 +51,14 @@ async fn postgres_data_is_migrated_and_drained() {
     }
 }
 
+/// All releases wrote the same row format, and moto is slow. So the default run restores only the
+/// oldest and the newest.
 #[tokio::test]
 async fn dynamodb_data_is_migrated_and_drained() {
-    for (release, age) in releases_and_ages() {
+    let [oldest, .., newest] = RELEASES;
+    let releases = scaled(vec![oldest, newest], RELEASES.to_vec());
+
+    for (release, age) in releases_and_ages().filter(|(release, _)| releases.contains(release)) {
         let moto = Calls::start().unwrap();
         upgrade(&Arc::new(Box::pin(restore::dynamodb(release, &moto, age)).await), age).await;
     }
