@@ -141,9 +141,11 @@ impl Session {
 
     fn command(&self) -> Command {
         let path = std::env::var("PATH").unwrap_or_default();
-        let mut command = Command::new("timeout");
+        // `timeout` starts a process group of its own, which a signal to an interrupted test would miss.
+        let mut command = Command::new("setpriv");
         command
-            .args(["--kill-after=5", PAGE_SECONDS_MAX, "bash"])
+            .args(["--pdeathsig", "TERM"])
+            .args(["timeout", "--kill-after=5", PAGE_SECONDS_MAX, "bash"])
             .arg(self.blocks.join("session.sh"))
             .current_dir(&self.work)
             .stdin(std::process::Stdio::null())
