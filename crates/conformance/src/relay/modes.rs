@@ -260,6 +260,9 @@ pub async fn what_falls_due_does_not_wait_for_the_backlog_of_other_lanes<S: Outb
     let settings = RelaySettings {
         window_rows: backlog / 6,
         in_flight_max: volume(8, 100),
+        // The message must not need a regular poll. Such a poll also reads fewer lanes than other
+        // fetches do, so frequent ones would make its lane's turn depend on the machine's speed.
+        poll: Duration::from_secs(5),
         ..lanes(&Settings::default())
     };
     let (store, target) = (harness.fixture.subject.open().await?, Arc::new(harness.target.clone()));

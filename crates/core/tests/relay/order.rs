@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use sendoff_core::lane::{LANES_DEFAULT, Lane};
 use sendoff_core::memory::{Act, On};
 use sendoff_core::relay::RelaySettings;
 use sendoff_core::store::{OutboxAdmin, Which};
@@ -168,6 +169,40 @@ async fn a_message_that_falls_due_in_a_backlog_joins_behind_what_was_sent_before
     fixture.delivered(400).await;
     assert_key_order(&fixture.target.deliveries());
     relay.stop().await;
+}
+
+/// A fetch that ends before a due message's lane cannot tell whether the message is next in its key.
+#[tokio::test(start_paused = true)]
+async fn a_due_message_leaves_once_its_lane_is_read_and_needs_no_further_poll() {
+    const BACKLOG: usize = 3_000;
+
+    // One fetch covers only a few lanes, so it misses most of these keys.
+    let keys = ["a", "b", "c", "d", "e", "f"];
+    let due_lanes = keys.map(|key| Lane::of(key, LANES_DEFAULT));
+    let other_ids = (0_usize..)
+        .map(|n| n.to_string())
+        .filter(|id| !due_lanes.contains(&Lane::of(id, LANES_DEFAULT)));
+    let backlog: Vec<Message> = other_ids.take(BACKLOG).map(|id| message(id, None)).collect();
+
+    let fixture = Fixture::new();
+    let due = keys.map(|key| {
+        let builder = Message::builder("test", "topic").id(key).key(key);
+        builder.due_at(fixture.clock.now()).build().expect("valid")
+    });
+    fixture.send(&due).await;
+    fixture.send(&backlog).await;
+
+    let poll = Duration::from_secs(10);
+    let settings = RelaySettings { window_rows: 200, in_flight_max: 20, poll, ..quick() };
+    let relay = fixture.relay(settings);
+    fixture.delivered(BACKLOG + keys.len()).await;
+    relay.stop().await;
+
+    let delivered = fixture.target.ids();
+    for key in keys {
+        let position = delivered.iter().position(|id| id == key).expect("it was delivered");
+        assert!(position < BACKLOG / 2, "{position} messages left before {key}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

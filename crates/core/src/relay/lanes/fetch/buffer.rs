@@ -170,10 +170,17 @@ impl Fetcher {
                 }
             }
         }
-        let streamed = self.joins.release(lanes, window, &coverage);
-        if self.parts.subscribers.exist() {
-            window.offered.extend(streamed.into_iter().map(|seq| Original::new(seq, None)));
+
+        let released = self.joins.release(lanes, window, &coverage);
+        if released.has_reached_place {
+            // Otherwise the row would wait for the next regular poll, while other lanes go ahead.
+            self.want_waiting(now);
         }
+        if self.parts.subscribers.exist() {
+            let originals = released.streamed.into_iter().map(|seq| Original::new(seq, None));
+            window.offered.extend(originals);
+        }
+
         self.catch_up(tables);
         tables.lanes.fetched(&fetched, &tables.window.lowest());
         if response.truncated && matches!(reading, Reading::Roots(_)) {

@@ -34,6 +34,15 @@ enum Place {
     Rewound,
 }
 
+/// What a fetch has changed for the deferred rows.
+#[derive(Default)]
+pub(super) struct Released {
+    /// A row has reached its place, so the next fetch of waiting rows can buffer it.
+    pub(super) has_reached_place: bool,
+    /// The rows that still wait for a stream, which their subscribers need not do.
+    pub(super) streamed: Vec<i64>,
+}
+
 /// How much of each lane a fetch has read.
 pub(super) struct Coverage<'a> {
     pub(super) fetched: &'a Fetched<'a>,
@@ -135,15 +144,14 @@ impl Joins {
         })
     }
 
-    /// Releases the rows in the lanes that a fetch has read far enough. Returns those that still wait for
-    /// a stream, which their subscribers need not do.
+    /// Releases the rows in the lanes that a fetch has read far enough.
     pub(super) fn release(
         &mut self,
         lanes: &Lanes,
         window: &Window,
         read: &Coverage<'_>,
-    ) -> Vec<i64> {
-        let mut streamed = Vec::new();
+    ) -> Released {
+        let mut released = Released::default();
         self.0.retain(|seq, Join { lane, key, place, is_fanned_out }| {
             let Some(owned) = lanes.get(*lane) else { return false };
             let behind = if let Place::Behind(behind) = *place { behind } else { seq - 1 };
@@ -152,13 +160,14 @@ impl Joins {
                 return true;
             }
             if streamed_to(key.as_deref(), window).is_none() {
+                released.has_reached_place |= matches!(place, Place::Behind(_));
                 *place = if owned.rewound.is_some() { Place::Rewound } else { Place::Reached };
             } else if !std::mem::replace(is_fanned_out, true) {
-                streamed.push(*seq);
+                released.streamed.push(*seq);
             }
             true
         });
-        streamed
+        released
     }
 
     pub(super) fn rewound(&mut self, lanes: &BTreeMap<Lane, Rewind>) {
