@@ -135,6 +135,36 @@ impl Outbox {
     ) -> Result<bool, T::Error> {
         transaction.cancel_delayed(&self.source, id)
     }
+
+    /// Like [`Outbox::cancel`], and also for a message that is due or running.
+    ///
+    /// Each subscriber skips the message, and its key goes on. A running handler gets its
+    /// [signal](crate::worker::Delivery::aborted), and still commits if it succeeds.
+    /// [`message_details`](crate::worker::message_details) says which happened.
+    ///
+    /// Returns `false` if the message is unknown or has ended, or if it is due and only a relay's target takes it.
+    ///
+    /// # Errors
+    /// The driver's error. On PostgreSQL this needs the canceller role.
+    pub async fn abort<D, T: Abort<D>>(
+        &self,
+        transaction: &mut T,
+        id: &str,
+    ) -> Result<bool, T::Error> {
+        transaction.abort_message(&self.source, id).await
+    }
+
+    /// [`Outbox::abort`] for blocking drivers such as rusqlite.
+    ///
+    /// # Errors
+    /// The driver's error.
+    pub fn abort_blocking<D, T: BlockingAbort<D>>(
+        &self,
+        transaction: &T,
+        id: &str,
+    ) -> Result<bool, T::Error> {
+        transaction.abort_message(&self.source, id)
+    }
 }
 
 /// A driver's transaction that messages can be written to.
@@ -203,6 +233,28 @@ pub trait BlockingCancel<D>: BlockingTransaction<D> {
     /// # Errors
     /// The driver's own error.
     fn cancel_delayed(&self, source: &str, id: &str) -> Result<bool, Self::Error>;
+}
+
+/// A [`Transaction`] that can abort messages.
+pub trait Abort<D>: Cancel<D> {
+    /// See [`Outbox::abort`].
+    ///
+    /// # Errors
+    /// The driver's own error.
+    fn abort_message(
+        &mut self,
+        source: &str,
+        id: &str,
+    ) -> impl Future<Output = Result<bool, Self::Error>> + Send;
+}
+
+/// [`Abort`] for blocking drivers.
+pub trait BlockingAbort<D>: BlockingCancel<D> {
+    /// See [`Outbox::abort`].
+    ///
+    /// # Errors
+    /// The driver's own error.
+    fn abort_message(&self, source: &str, id: &str) -> Result<bool, Self::Error>;
 }
 
 /// Wakes a relay in the same process after a commit, so that it fetches immediately.

@@ -38,6 +38,7 @@ CREATE TABLE sendoff_barrier (
     writer bigint unsigned NOT NULL DEFAULT '0',
     cancellation varbinary(32),
     answered_by blob,
+    continuation_headers mediumblob,
     PRIMARY KEY (no),
     INDEX by_expiry (expires_at),
     INDEX by_id (tenant, id),
@@ -212,6 +213,21 @@ CREATE TABLE sendoff_outbox (
     CONSTRAINT sendoff_topic_has_1_to_255_bytes CHECK (...)
 );
 
+CREATE TABLE sendoff_outbox_abort (
+    id varbinary(256) NOT NULL,
+    source varbinary(256) NOT NULL,
+    sent_at bigint NOT NULL,
+    requested_at bigint NOT NULL,
+    settled_at bigint NOT NULL DEFAULT '0',
+    message_seq bigint NOT NULL,
+    is_deleted bigint NOT NULL,
+    created_at bigint,
+    topic varbinary(256) NOT NULL,
+    key varbinary(1025),
+    PRIMARY KEY (id, source, sent_at),
+    INDEX by_settled_at (settled_at, id)
+);
+
 CREATE TABLE sendoff_outbox_activity (
     length_us bigint NOT NULL,
     start_at bigint NOT NULL,
@@ -256,6 +272,9 @@ CREATE TABLE sendoff_outbox_delivery (
     inherited_failures bigint,
     inherited_since bigint,
     overtaken bigint,
+    created_at bigint,
+    claimed_at bigint,
+    started_at bigint,
     PRIMARY KEY (seq),
     INDEX by_claim (claim),
     INDEX by_id (id),
@@ -286,9 +305,12 @@ CREATE TABLE sendoff_outbox_outcome (
     worker varbinary(256),
     failures longblob,
     message_seq bigint,
+    created_at bigint,
+    started_at bigint,
     PRIMARY KEY (seq),
     INDEX by_id (id),
     INDEX by_key (key),
+    INDEX by_outcome (outcome),
     INDEX by_subscriber (subscriber),
     INDEX by_topic (topic)
 );
@@ -297,6 +319,19 @@ CREATE TABLE sendoff_outbox_outcome_retention (
     one bigint NOT NULL,
     keep_us bigint NOT NULL,
     PRIMARY KEY (one)
+);
+
+CREATE TABLE sendoff_outbox_result (
+    seq bigint NOT NULL,
+    sent_at bigint NOT NULL,
+    kept_at bigint NOT NULL,
+    id varbinary(256) NOT NULL,
+    source varbinary(256) NOT NULL,
+    subscriber varbinary(80) NOT NULL,
+    result longblob NOT NULL,
+    PRIMARY KEY (seq),
+    INDEX by_id (id),
+    INDEX by_kept_at (kept_at)
 );
 
 CREATE TABLE sendoff_outbox_schedule (

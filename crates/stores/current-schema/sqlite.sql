@@ -35,7 +35,7 @@ CREATE TABLE sendoff_barrier (
     gone INTEGER NOT NULL DEFAULT 0,
     -- Last, since it may be large and no acknowledgement reads it.
     state_value TEXT
-, cancellation TEXT, answered_by TEXT);
+, cancellation TEXT, answered_by TEXT, continuation_headers TEXT);
 CREATE INDEX sendoff_barrier_end ON sendoff_barrier (expires_at);
 CREATE INDEX sendoff_barrier_gone ON sendoff_barrier (no) WHERE gone;
 CREATE UNIQUE INDEX sendoff_barrier_id ON sendoff_barrier (tenant, id) WHERE NOT gone;
@@ -267,6 +267,24 @@ BEGIN
         SELECT 1 FROM sendoff_message_key WHERE id = new.id AND source = new.source);
 END;
 
+CREATE TABLE sendoff_outbox_abort (
+    id           TEXT NOT NULL,
+    source       TEXT NOT NULL,
+    sent_at      INTEGER NOT NULL,
+    requested_at INTEGER NOT NULL,
+    -- 0 until the message has no delivery left. The row then expires with the outcomes.
+    settled_at   INTEGER NOT NULL DEFAULT 0,
+    -- The message's seq if it was still in the outbox, and otherwise 0.
+    message_seq  INTEGER NOT NULL,
+    -- 1 if the message was delayed, and so has been deleted. Its outcomes get created_at, topic and key from here.
+    is_deleted   INTEGER NOT NULL,
+    created_at   INTEGER,
+    topic        TEXT NOT NULL,
+    key          TEXT,
+    PRIMARY KEY (id, source, sent_at)
+) WITHOUT ROWID;
+CREATE INDEX sendoff_outbox_abort_settled_at ON sendoff_outbox_abort (settled_at, id);
+
 CREATE TABLE sendoff_outbox_activity (
     length_us     INTEGER NOT NULL,
     start_at      INTEGER NOT NULL,
@@ -313,7 +331,7 @@ CREATE TABLE sendoff_outbox_delivery (
     give_up           TEXT,
     headers           TEXT NOT NULL,
     body              BLOB NOT NULL
-, first_seq INTEGER, inherited_failures INTEGER, inherited_since INTEGER, overtaken INTEGER);
+, first_seq INTEGER, inherited_failures INTEGER, inherited_since INTEGER, overtaken INTEGER, created_at INTEGER, claimed_at INTEGER, started_at INTEGER);
 CREATE INDEX sendoff_outbox_delivery_claim ON sendoff_outbox_delivery (claim) WHERE claim IS NOT NULL;
 CREATE INDEX sendoff_outbox_delivery_id ON sendoff_outbox_delivery (id);
 CREATE INDEX sendoff_outbox_delivery_key ON sendoff_outbox_delivery (key) WHERE key IS NOT NULL;
@@ -342,9 +360,11 @@ CREATE TABLE sendoff_outbox_outcome (
     key        TEXT,
     worker     TEXT,
     failures   TEXT
-, message_seq INTEGER);
+, message_seq INTEGER, created_at INTEGER, started_at INTEGER);
 CREATE INDEX sendoff_outbox_outcome_id ON sendoff_outbox_outcome (id);
 CREATE INDEX sendoff_outbox_outcome_key ON sendoff_outbox_outcome (key) WHERE key IS NOT NULL;
+CREATE INDEX sendoff_outbox_outcome_outcome ON sendoff_outbox_outcome (outcome)
+    WHERE outcome IN ('discarded', 'skipped', 'superseded');
 CREATE INDEX sendoff_outbox_outcome_subscriber ON sendoff_outbox_outcome (subscriber);
 CREATE INDEX sendoff_outbox_outcome_topic ON sendoff_outbox_outcome (topic);
 
@@ -352,6 +372,19 @@ CREATE TABLE sendoff_outbox_outcome_retention (
     one     INTEGER NOT NULL PRIMARY KEY,
     keep_us INTEGER NOT NULL
 ) WITHOUT ROWID;
+
+CREATE TABLE sendoff_outbox_result (
+    -- The seq that the delivery had.
+    seq        INTEGER PRIMARY KEY,
+    sent_at    INTEGER NOT NULL,
+    kept_at    INTEGER NOT NULL,
+    id         TEXT NOT NULL,
+    source     TEXT NOT NULL,
+    subscriber TEXT NOT NULL,
+    result     TEXT NOT NULL
+);
+CREATE INDEX sendoff_outbox_result_id ON sendoff_outbox_result (id);
+CREATE INDEX sendoff_outbox_result_kept_at ON sendoff_outbox_result (kept_at);
 
 CREATE TABLE sendoff_outbox_schedule (
     name       TEXT NOT NULL PRIMARY KEY,

@@ -15,7 +15,7 @@ use sendoff_core::backend::Store;
 use sendoff_core::barrier::{BarrierId, Barriers, Change, Json, Outcome, Page, Which};
 use sendoff_core::consumer::{HandlerError, Step};
 use sendoff_core::time::Clock;
-use sendoff_core::worker::{Delivery, Subscriber};
+use sendoff_core::worker::{Delivery, Subscriber, message_details};
 use sendoff_core::{Message, Outbox, Worker};
 use sendoff_stores::mysql::{self, MySqlOptions, MySqlStore};
 use sendoff_stores::postgres::{self, PostgresOptions, PostgresStore, SchemaName};
@@ -37,7 +37,7 @@ fn messages(ids: &str) -> Vec<Message> {
 
 /// A handler's body, with the names of the driver's methods and what follows their calls.
 macro_rules! handle {
-    ($tx:ident, $fan_out:ident $add:ident $nest:ident $change:ident $ack:ident $cancel:ident $($wait:tt)*) => {{
+    ($tx:ident, $fan_out:ident $add:ident $nest:ident $change:ident $ack:ident $cancel:ident $abort:ident $($wait:tt)*) => {{
         let (barriers, delivery) = (Barriers::new(), Delivery::current().unwrap());
         delivery.set_result(Json::parse(format!("{:?}", delivery.message.id()))?)?;
         match delivery.message.id() {
@@ -46,6 +46,9 @@ macro_rules! handle {
                 assert!(barriers.$fan_out($tx, barriers.plan("b")?, &messages("again"))$($wait)*.is_err());
                 barriers.$fan_out($tx, barriers.plan("cancelled")?, &messages("skipped"))$($wait)*?;
                 barriers.$change($tx, "cancelled", &Change::Cancel)$($wait)*?;
+
+                barriers.$add($tx, "b", &messages("aborted"))$($wait)*?;
+                assert!(Outbox::new("shop").$abort($tx, "aborted")$($wait)*?);
             }
             "grows" => barriers.$add($tx, delivery.batch().unwrap(), &messages("nests"))$($wait)*?,
             "nests" => {
@@ -61,7 +64,7 @@ macro_rules! handle {
         Ok(())
     }};
     () => {
-        |tx, _| Box::pin(async move { handle!(tx, fan_out add nest change ack cancel .await) })
+        |tx, _| Box::pin(async move { handle!(tx, fan_out add nest change ack cancel abort .await) })
     };
 }
 
@@ -83,6 +86,7 @@ async fn run(store: Store, step: Arc<dyn Step>) {
     assert_eq!(
         serde_json::json!(outcomes),
         serde_json::json!([
+            ["aborted", { "ok": false, "error": "cancelled" }],
             ["child", { "ok": true, "result": { "reason": "all", "failed": 0, "missing": 0 } }],
             ["delayed", { "ok": false, "error": "cancelled" }],
             ["grows", { "ok": true, "result": "grows" }],
@@ -91,6 +95,12 @@ async fn run(store: Store, step: Arc<dyn Step>) {
         ])
     );
     assert_eq!(store.admin().stats().await.unwrap().quarantined, 1);
+
+    // Only the second is a member.
+    for id in ["start", "grows"] {
+        let details = message_details(&store, "shop", id, false).await.unwrap().unwrap();
+        assert_eq!(details.message.result.unwrap().get(), format!("{id:?}"));
+    }
 }
 
 #[tokio::test]
@@ -134,7 +144,7 @@ async fn on_sqlite() {
         let step = match is_sqlx {
             false => sqlite::steps_by_rusqlite(
                 &path,
-                |tx, _| handle!(tx, fan_out_blocking add_blocking nest_blocking change_blocking ack_blocking cancel_blocking),
+                |tx, _| handle!(tx, fan_out_blocking add_blocking nest_blocking change_blocking ack_blocking cancel_blocking abort_blocking),
             ),
             true => sqlite::steps_by_sqlx(
                 sqlx::SqlitePool::connect_lazy(path.to_str().unwrap()).unwrap(),

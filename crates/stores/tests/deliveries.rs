@@ -117,11 +117,15 @@ impl<E: Environment> Subject for Postgres<E> {
 }
 
 impl<E: Environment> Postgres<E> {
-    pub(crate) async fn execute(&self, sql: &str) {
+    pub(crate) async fn connect(&self) -> tokio_postgres::Client {
         let (client, connection) =
             tokio_postgres::connect(&self.0, tokio_postgres::NoTls).await.unwrap();
         tokio::spawn(connection);
-        client.batch_execute(&E::sql(sql)).await.unwrap();
+        client
+    }
+
+    pub(crate) async fn execute(&self, sql: &str) {
+        self.connect().await.batch_execute(&E::sql(sql)).await.unwrap();
     }
 }
 

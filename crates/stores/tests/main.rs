@@ -1,5 +1,6 @@
 //! Integration tests, in one binary to keep link time down.
 
+mod aborts;
 mod babelqueue;
 mod batches;
 mod bounded_reads;
@@ -13,6 +14,7 @@ mod handler_cases;
 mod intake;
 mod invalid_values;
 mod large_writes;
+mod listing;
 mod message_status;
 mod mysql;
 #[cfg(feature = "sqlx-0_9-sqlite")]

@@ -22,7 +22,7 @@ use crate::deliveries::{MySql, Postgres, Sqlite};
 use crate::environment::{Direct, Environment, Pooled};
 
 pub(crate) trait Database: Subject {
-    async fn run(&self, sql: &str);
+    fn run(&self, sql: &str) -> impl Future<Output = ()> + Send;
 }
 
 impl Database for Sqlite {

@@ -14,6 +14,9 @@ pub(crate) struct RolesArguments {
     /// The role that calls sendoff.emit; granted only if named
     #[arg(long, value_name = "NAME")]
     pub(crate) emitter: Option<String>,
+    /// The role that aborts messages that are due or running; granted only if named
+    #[arg(long, value_name = "NAME")]
+    pub(crate) canceller: Option<String>,
     /// The role that acknowledges members of barriers
     #[arg(long, value_name = "NAME")]
     pub(crate) acker: Option<String>,

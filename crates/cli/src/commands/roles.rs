@@ -46,6 +46,7 @@ fn roles(arguments: &RolesArguments) -> sendoff::Result<Roles> {
     let named = [
         (Role::Writer, &arguments.writer),
         (Role::Emitter, &arguments.emitter),
+        (Role::Canceller, &arguments.canceller),
         (Role::Acker, &arguments.acker),
         (Role::Coordinator, &arguments.coordinator),
         (Role::Consumer, &arguments.consumer),

@@ -167,6 +167,19 @@ impl Application {
         self.last_id.load(Ordering::Relaxed)
     }
 
+    /// `abort` signals a whole assignment, so it is sent only once all its messages are aborted.
+    async fn forward_aborts(&self, id: u64, deliveries: &[Delivery]) {
+        let forward_each = deliveries.iter().map(async |delivery| {
+            delivery.aborted().await;
+            if !deliveries.iter().all(Delivery::is_aborted) {
+                self.output.write(&Outgoing::AbortMessage { id, seq: delivery.claim.seq });
+            }
+        });
+
+        futures_util::future::join_all(forward_each).await;
+        self.output.write(&Outgoing::Abort { id });
+    }
+
     /// Gives a call's transaction a write turn each time that the application asks for one.
     async fn grant_turns(&self, id: u64, delivery: &Delivery) {
         let Some(mut wants_turn) = self.unanswered.wants_turn(id) else { return };
@@ -250,21 +263,23 @@ impl Handler for Pipe {
             exclusive: deliveries.iter().any(Delivery::is_tick),
             takes_turns: deliveries.iter().any(|delivery| delivery.write_turn().is_some()),
         });
-        // The deliveries of one call share their signal. The answer is still awaited after it.
+        // The answer is still awaited after a signal.
         let serve_handler = async {
             if let Some(first) = deliveries.first() {
-                let forward_abort = async {
-                    first.aborted().await;
-                    application.output.write(&Outgoing::Abort { id });
-                };
-                tokio::join!(forward_abort, application.grant_turns(id, first));
+                tokio::join!(
+                    application.forward_aborts(id, &deliveries),
+                    application.grant_turns(id, first)
+                );
             }
             std::future::pending().await
         };
         tokio::select! {
             biased;
             never = serve_handler => never,
-            Ok(answer) = answer => answer.outcome(&application.start, &deliveries),
+            Ok(answer) = answer => {
+                answer.set_result(&deliveries);
+                answer.outcome(&application.start, &deliveries)
+            }
             phase = application.reaches(Phase::Closed) => {
                 // The application outlived an overdue handler's timeout, so that handler is not suspected of the crash.
                 let may_be_cause = phase == Phase::Crashed && !application.unanswered.is_overdue(id);

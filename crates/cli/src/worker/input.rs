@@ -9,7 +9,7 @@ use super::protocol::{Answer, Start, Subscription};
 use super::schedule::TestTick;
 use super::text;
 
-const VERSION: u64 = 4;
+const VERSION: u64 = 5;
 const OPERATION: &str = "reading from the application";
 
 type ParseError = serde_path_to_error::Error<serde_json::Error>;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use sendoff::barrier::Json;
 use sendoff::publisher::PublishClass;
 use sendoff::worker::{self, Delivery, GiveUp, Subscriber};
 use sendoff::{Error, Message, PublishError};
@@ -58,6 +59,7 @@ pub(crate) struct Subscription {
     pub(super) latest: Option<bool>,
     pub(super) wait_ms: Option<u64>,
     pub(super) continue_after_give_up: Option<bool>,
+    pub(super) discard_after_ms: Option<u64>,
 }
 
 impl Subscription {
@@ -79,6 +81,9 @@ impl Subscription {
         }
         if self.continue_after_give_up == Some(true) {
             subscriber = subscriber.continue_after_give_up();
+        }
+        if let Some(ms) = self.discard_after_ms {
+            subscriber = subscriber.discard_after(Duration::from_millis(ms));
         }
 
         if self.latest == Some(true) {
@@ -104,6 +109,8 @@ pub(super) struct Answer {
     after_ms: Option<f64>,
     undecodable: Option<bool>,
     stuck: Option<bool>,
+    /// JSON, from a handler that had no transaction to store it in.
+    result: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -140,6 +147,10 @@ pub(super) enum Outgoing<'a> {
     },
     Abort {
         id: u64,
+    },
+    AbortMessage {
+        id: u64,
+        seq: i64,
     },
     Turn {
         id: u64,
@@ -188,6 +199,7 @@ pub(super) struct Delivered<'a> {
     content: Content<'a>,
     seq: i64,
     claim: i64,
+    sent_at_us: i64,
     attempt: u32,
     last_attempt: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -201,6 +213,7 @@ impl<'a> Delivered<'a> {
             content: Content::of(message),
             seq: claim.seq,
             claim: claim.token,
+            sent_at_us: delivery.sent_at.as_microsecond(),
             attempt: delivery.attempt,
             last_attempt: delivery.is_last_attempt,
             give_up: delivery.give_up.as_ref(),
@@ -224,6 +237,24 @@ impl Outgoing<'_> {
 }
 
 impl Answer {
+    /// The handler has succeeded already, so a result that cannot be stored is only logged.
+    pub(super) fn set_result(&self, deliveries: &[Delivery]) {
+        let (Some(text), [delivery]) = (&self.result, deliveries) else { return };
+
+        let is_storable = Json::parse(text).is_ok_and(|json| delivery.set_result(json).is_ok());
+        // The client has stored a member's own copy.
+        drop(delivery.claim.take_result());
+
+        if !is_storable {
+            tracing::warn!(
+                event = "result_dropped",
+                subscriber = delivery.subscriber,
+                id = delivery.message.id(),
+                "the handler's result is not JSON, or is too large, so it was not stored"
+            );
+        }
+    }
+
     pub(super) fn outcome(&self, start: &Start, deliveries: &[Delivery]) -> worker::Outcome {
         let error = self.error.as_deref().unwrap_or("the handler failed");
         // Clients of version 1 remove the values themselves.

@@ -60,13 +60,21 @@ pub struct DeliveryClaim {
     pub isolation: Option<Isolation>,
     has_begun: Arc<AtomicBool>,
     result: Arc<Mutex<Option<Box<MemberResult>>>>,
+    delivery_result: Arc<Mutex<Option<String>>>,
 }
 
 impl DeliveryClaim {
     /// A claim whose handler has not been called.
     #[must_use]
     pub fn new(seq: i64, token: i64) -> Self {
-        Self { seq, token, isolation: None, has_begun: Arc::default(), result: Arc::default() }
+        Self {
+            seq,
+            token,
+            isolation: None,
+            has_begun: Arc::default(),
+            result: Arc::default(),
+            delivery_result: Arc::default(),
+        }
     }
 
     /// Records that the handler is being called, so a lost connection may be its fault.
@@ -74,7 +82,7 @@ impl DeliveryClaim {
         self.has_begun.store(true, Ordering::Relaxed);
     }
 
-    /// Takes the handler's result, to store it in its transaction. Otherwise the worker stores it afterwards.
+    /// Takes the result of a batch's member, to store it in its transaction. Otherwise the worker stores it afterwards.
     #[must_use]
     pub fn take_result(&self) -> Option<Box<MemberResult>> {
         self.result.lock().unwrap_or_else(PoisonError::into_inner).take()
@@ -82,6 +90,17 @@ impl DeliveryClaim {
 
     pub(crate) fn set_result(&self, result: MemberResult) {
         *self.result.lock().unwrap_or_else(PoisonError::into_inner) = Some(result.into());
+    }
+
+    /// Like [`Self::take_result`], for the copy that is kept with the outcome of any delivery.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn take_delivery_result(&self) -> Option<String> {
+        self.delivery_result.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    pub(crate) fn set_delivery_result(&self, json: String) {
+        *self.delivery_result.lock().unwrap_or_else(PoisonError::into_inner) = Some(json);
     }
 
     pub(crate) fn has_begun(&self) -> bool {

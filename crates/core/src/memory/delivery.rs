@@ -16,9 +16,10 @@ use crate::error::Result;
 use crate::inbox::ConsumerName;
 use crate::store::PauseScope;
 use crate::store::delivery::{
-    BatchStore, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore,
-    Exchange, FanOut, Follower, Followers, HandlingStatus, IntakeStore, Original, Queues,
-    ScheduleStore, Subscribers, Update, WorkerReport,
+    AbortStore, BatchStore, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState,
+    DeliveryStore, Exchange, FanOut, Follower, Followers, HandlingStatus, HandlingStore,
+    IntakeStore, Original, Peers, Queues, ScheduleStore, SubscriberAdmin, Subscribers, Update,
+    WorkerReport,
 };
 use crate::time::{Timestamp, between};
 
@@ -67,11 +68,11 @@ impl MemoryDeliveries {
             }
         }
         let tables = &mut state.deliveries;
-        seqs.iter().for_each(|seq| tables.claim(*seq, exchange));
+        seqs.iter().for_each(|seq| tables.claim(*seq, exchange, now));
         for want in &exchange.wants {
             let mut bytes = 0;
             for seq in tables.wanted(want, now) {
-                tables.claim(seq, exchange);
+                tables.claim(seq, exchange, now);
                 seqs.insert(seq);
                 bytes += size(&tables.rows[&seq]);
                 if bytes >= exchange.bytes_max {
@@ -105,11 +106,7 @@ impl MemoryDeliveries {
 #[async_trait]
 impl DeliveryStore for MemoryDeliveries {
     async fn subscribers(&self) -> Result<Subscribers> {
-        let mut all = Subscribers::default();
-        for ((name, topic), registration) in &self.lock()?.0.deliveries.topics {
-            all.add_since(name, topic, registration.added_at);
-        }
-        Ok(all)
+        Ok(self.lock()?.0.deliveries.registry())
     }
 
     async fn register(&self, subscribers: &Subscribers, keep: Duration) -> Result<()> {
@@ -169,6 +166,24 @@ impl DeliveryStore for MemoryDeliveries {
         let (mut state, now) = self.lock()?;
         state.deliveries.expire(now);
         Ok(state.message_status(source, id, now))
+    }
+
+    async fn peers(&self) -> Result<Peers> {
+        let mut peers = Peers::default();
+        for (id, running) in self.snapshot(1).await?.workers {
+            peers.add_worker(id, running);
+        }
+
+        peers.has_aborts = self.lock()?.0.deliveries.pending_aborts().next().is_some();
+        Ok(peers)
+    }
+
+    fn handling(&self) -> Option<&dyn HandlingStore> {
+        Some(self)
+    }
+
+    fn aborts(&self) -> Option<&dyn AbortStore> {
+        Some(self)
     }
 
     fn batches(&self) -> Option<&dyn BatchStore> {
@@ -309,6 +324,7 @@ impl State {
                 && row.first_seq.is_none()
                 && !row.is_overtaken
                 && !row.is_rerun
+                && self.deliveries.aborted_at(&row.names, row.sent_at).is_none()
                 && self.applied_at(row).is_none(),
         });
         Followers { rows: rows.collect(), last_seq: behind().last().map_or(0, |row| row.seq) }

@@ -9,11 +9,19 @@ use super::tables::DeliveryTables;
 use crate::store::FailedAttempt;
 use crate::store::delivery::{
     Change, DeliveryRow, DeliveryState, EndedDelivery, Exchange, GiveUp, MessageNames, NewDelivery,
-    Release, Update, Want,
+    Release, Subscribers, Update, Want,
 };
 use crate::time::Timestamp;
 
 impl DeliveryTables {
+    pub(super) fn registry(&self) -> Subscribers {
+        let mut all = Subscribers::default();
+        for ((name, topic), registration) in &self.topics {
+            all.add_since(name, topic, registration.added_at);
+        }
+        all
+    }
+
     pub(super) fn has(&self, source: &str, id: &str) -> bool {
         self.rows.values().any(|row| row.names.id == id && row.names.source == source)
     }
@@ -73,6 +81,8 @@ impl DeliveryTables {
             |(at, lease): &(Timestamp, Duration)| now.duration_since(*at).unsigned_abs() < *lease;
         row.worker.take_if(|worker| !self.workers.get(worker).is_some_and(is_live));
         row.age = now.duration_since(row.waiting_since()).try_into().ok();
+        row.is_aborted =
+            row.give_up.is_none() && self.aborted_at(&row.names, row.sent_at).is_some();
         row.headers.truncate(content_bytes);
         row.body.truncate(content_bytes);
         row
@@ -107,6 +117,7 @@ impl DeliveryTables {
             subscriber: new.subscriber.to_owned(),
             queue: new.subscriber.to_owned(),
             sent_at: message.due_since(),
+            created_at: message.delayed_since(),
             member: message.member().map(Box::new),
             names: names(message, new.prefix_bytes),
             body_bytes: message.plain.body.len() as u64,
@@ -133,8 +144,9 @@ impl DeliveryTables {
     }
 
     fn give_up(&mut self, seq: i64, give_up: &GiveUp, now: Timestamp) {
-        let DeliveryRow { subscriber, names, body_bytes, headers, body, .. } =
-            self.rows[&seq].clone();
+        let DeliveryRow {
+            subscriber, names, sent_at, created_at, body_bytes, headers, body, ..
+        } = self.rows[&seq].clone();
         let queue = GiveUp::subscriber_for(&subscriber);
         if self.topics.contains_key(&(subscriber, GiveUp::TOPIC.to_owned())) {
             self.seq_last += 1;
@@ -145,6 +157,7 @@ impl DeliveryTables {
                 queue,
                 give_up,
                 sent_at: now,
+                created_at: created_at.or(Some(sent_at)),
                 names,
                 body_bytes,
                 headers,
@@ -167,10 +180,12 @@ impl DeliveryTables {
         }
     }
 
-    pub(super) fn claim(&mut self, seq: i64, exchange: &Exchange) {
+    pub(super) fn claim(&mut self, seq: i64, exchange: &Exchange, now: Timestamp) {
         self.ready.remove(&seq);
         self.rows.entry(seq).and_modify(|row| {
-            (row.claim, row.worker) = (Some(exchange.claim), Some(exchange.worker.clone()))
+            row.claim = Some(exchange.claim);
+            row.worker = Some(exchange.worker.clone());
+            row.claimed_at = Some(now);
         });
     }
 
@@ -236,7 +251,7 @@ impl DeliveryTables {
             | Change::Discard
             | Change::Waive
             | Change::Supersede
-            | Change::Skip => self.end(*seq, change, now),
+            | Change::Skip => self.end(update, now),
             Change::Rejoin(_) => {}
             Change::Release(change) => {
                 release(row, change, now);
@@ -285,6 +300,9 @@ pub(super) fn is_free(row: &DeliveryRow) -> bool {
 }
 
 pub(super) fn release(row: &mut DeliveryRow, change: &Release, now: Timestamp) {
+    if row.claim.is_some() && change.failures.is_some() {
+        row.started_at = row.claimed_at;
+    }
     row.has_timed_out = change.keeps_claim;
     if !change.keeps_claim {
         (row.claim, row.worker) = (None, None);

@@ -8,6 +8,7 @@
 //!
 //! [`MemoryPublisher`] records the messages it receives and can be scripted to fail.
 
+mod abort;
 mod action;
 mod admin;
 mod backlog;

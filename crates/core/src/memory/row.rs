@@ -185,6 +185,11 @@ impl Stored {
         self.plain.due_at.map_or(self.created_at, |due_at| due_at.max(self.created_at))
     }
 
+    /// When a message that was delayed was sent.
+    pub(super) fn delayed_since(&self) -> Option<Timestamp> {
+        (self.due_since() > self.created_at).then_some(self.created_at)
+    }
+
     pub(super) fn due_for(&self, now: Timestamp) -> Duration {
         Duration::try_from(now.duration_since(self.due_since())).unwrap_or(Duration::ZERO)
     }

@@ -6,13 +6,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use super::delivery::MemoryDeliveries;
-use super::tables::DeliveryTables;
+use super::tables::{DeliveryTables, OutcomeDetails};
 use crate::error::Result;
 use crate::inbox::ConsumerName;
 use crate::store::RetainedMessage;
 use crate::store::delivery::{
     Attempts, Change, DeliveryRow, DeliveryState, EndedDelivery, HistoryOf, NewDelivery, Period,
-    Snapshot, SubscriberAdmin, WorkerReport,
+    Snapshot, SubscriberAdmin, Update, WorkerReport,
 };
 use crate::time::{Timestamp, between};
 
@@ -168,10 +168,25 @@ impl DeliveryTables {
     }
 
     /// Replaces a delivery with its outcome.
-    pub(super) fn end(&mut self, seq: i64, change: &Change, now: Timestamp) {
-        let Some(row) = self.rows.remove(&seq).filter(|row| row.give_up.is_none()) else { return };
+    pub(super) fn end(&mut self, update: &Update, now: Timestamp) {
+        if let Some(row) = self.rows.remove(&update.seq).filter(|row| row.give_up.is_none()) {
+            self.record_outcome(row, &update.change, now).result.clone_from(&update.result);
+            self.expire(now);
+        }
+    }
+
+    pub(super) fn record_outcome(
+        &mut self,
+        row: DeliveryRow,
+        change: &Change,
+        now: Timestamp,
+    ) -> &mut OutcomeDetails {
+        let seq = self.outcomes.last_key_value().map_or(1, |(last, _)| last + 1);
+        let started_at = if *change == Change::Complete { row.claimed_at } else { row.started_at };
+        let details = OutcomeDetails { created_at: row.created_at, started_at, result: None };
+
         let ended = EndedDelivery {
-            seq: self.outcomes.last_key_value().map_or(1, |(last, _)| last + 1),
+            seq,
             subscriber: row.subscriber,
             names: row.names,
             outcome: change.outcome().unwrap_or_default().to_owned(),
@@ -183,8 +198,8 @@ impl DeliveryTables {
             message_seq: Some(row.message_seq),
             invalid_columns: Vec::new(),
         };
-        self.outcomes.insert(ended.seq, ended);
-        self.expire(now);
+        self.outcomes.insert(seq, ended);
+        self.outcome_details.entry(seq).insert_entry(details).into_mut()
     }
 
     pub(super) fn expire(&mut self, now: Timestamp) {
@@ -194,7 +209,9 @@ impl DeliveryTables {
             .first_entry()
             .filter(|first| between(first.get().ended_at, now) >= kept_for)
         {
-            first.remove();
+            self.outcome_details.remove(&first.remove().seq);
         }
+
+        self.aborts.retain(|_, one| one.settled_at.is_none_or(|at| between(at, now) < kept_for));
     }
 }

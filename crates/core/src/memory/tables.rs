@@ -9,7 +9,7 @@ use super::row::Stored;
 use crate::inbox::{ConsumerName, INBOX_KEEP_DEFAULT};
 use crate::message::Message;
 use crate::store::delivery::{
-    DeliveryRow, EndedDelivery, Period, Running, ScheduleResults, ScheduleRow,
+    DeliveryRow, EndedDelivery, MessageNames, Period, Running, ScheduleResults, ScheduleRow,
 };
 use crate::store::{QuarantineReason, RetainedCursor, Retention};
 use crate::time::Timestamp;
@@ -89,6 +89,26 @@ pub(super) struct Registration {
     pub(super) seen_at: Timestamp,
 }
 
+/// A request to abort a message.
+pub(super) struct StoredAbort {
+    pub(super) names: MessageNames,
+    pub(super) sent_at: Timestamp,
+    pub(super) created_at: Option<Timestamp>,
+    /// The message's seq, if it was still in the outbox.
+    pub(super) message_seq: Option<i64>,
+    pub(super) is_deleted: bool,
+    pub(super) requested_at: Timestamp,
+    pub(super) settled_at: Option<Timestamp>,
+}
+
+/// What only an application reads of an outcome.
+#[derive(Clone, Default)]
+pub(super) struct OutcomeDetails {
+    pub(super) created_at: Option<Timestamp>,
+    pub(super) started_at: Option<Timestamp>,
+    pub(super) result: Option<String>,
+}
+
 /// Subscribers, workers and deliveries.
 #[derive(Default)]
 pub(super) struct DeliveryTables {
@@ -108,6 +128,10 @@ pub(super) struct DeliveryTables {
     pub(super) periods: BTreeMap<(String, Duration), Vec<Period>>,
     /// By seq.
     pub(super) outcomes: BTreeMap<i64, EndedDelivery>,
+    /// By the outcome's seq.
+    pub(super) outcome_details: BTreeMap<i64, OutcomeDetails>,
+    /// By the message's id, source and time.
+    pub(super) aborts: BTreeMap<(String, String, Timestamp), StoredAbort>,
     pub(super) outcomes_kept_for: Option<Duration>,
     pub(super) schedules: BTreeMap<String, ScheduleRow>,
     pub(super) schedule_results: BTreeMap<String, ScheduleResults>,

@@ -3,14 +3,15 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use super::abort::identity;
 use super::barrier_tables::Session;
 use super::row::{PlainRow, Stored};
 use super::shared::{Shared, micros};
 use super::state::{ADDRESS, Pair, State};
-use super::tables::Triple;
+use super::tables::{StoredAbort, Triple};
 use crate::error::{Error, ErrorKind, Result};
 use crate::message::{Message, RESERVED_PREFIX};
-use crate::outbox::{Cancel, Transaction};
+use crate::outbox::{Abort, Cancel, Transaction};
 use crate::store::delivery::BatchMember;
 use crate::time::Timestamp;
 
@@ -35,6 +36,8 @@ pub struct MemoryTransaction {
     pub(super) admitted: Vec<Triple>,
     /// The seqs of the rows that it deletes at commit.
     cancelled: Vec<i64>,
+    /// The requests that it stores at commit.
+    aborts: Vec<StoredAbort>,
     savepoints: Vec<Savepoint>,
     drawn: Option<i64>,
 }
@@ -47,6 +50,7 @@ struct Savepoint {
     barriers: usize,
     admitted: usize,
     cancelled: usize,
+    aborts: usize,
 }
 
 impl std::fmt::Debug for MemoryTransaction {
@@ -75,6 +79,7 @@ impl MemoryTransaction {
             barriers: None,
             admitted: Vec::new(),
             cancelled: Vec::new(),
+            aborts: Vec::new(),
             savepoints: Vec::new(),
             drawn: None,
         }
@@ -96,6 +101,7 @@ impl MemoryTransaction {
             barriers: self.barriers.as_ref().map_or(0, Session::mark),
             admitted: self.admitted.len(),
             cancelled: self.cancelled.len(),
+            aborts: self.aborts.len(),
         });
     }
 
@@ -110,7 +116,9 @@ impl MemoryTransaction {
             );
         };
         self.savepoints.truncate(at + 1);
-        let Savepoint { rows, barriers: undo, admitted, cancelled, .. } = self.savepoints[at];
+        let Savepoint { rows, barriers: undo, admitted, cancelled, aborts, .. } =
+            self.savepoints[at];
+        self.aborts.truncate(aborts);
         if let Some(barriers) = &mut self.barriers {
             barriers.undo_to(undo);
         }
@@ -237,6 +245,13 @@ impl MemoryTransaction {
                     state.promote(&key, now);
                 }
             }
+            for abort in self.aborts.drain(..) {
+                state
+                    .deliveries
+                    .aborts
+                    .entry(identity(&abort.names, abort.sent_at))
+                    .or_insert(abort);
+            }
             state.commit_admissions(admitted, now);
         }
         if let Some(barriers) = self.barriers.take() {
@@ -292,6 +307,21 @@ impl Cancel<Memory> for MemoryTransaction {
             }
             ended.await;
         }
+    }
+}
+
+impl Abort<Memory> for MemoryTransaction {
+    async fn abort_message(&mut self, source: &str, id: &str) -> Result<bool> {
+        let now = micros(self.shared.now());
+        let found = self.shared.lock().find_abortable(&self.rows, source, id, now);
+        let is_deleted = self.cancel_delayed(source, id).await?;
+
+        let is_found = !found.is_empty();
+        for abort in found {
+            let is_deleted = is_deleted && abort.message_seq.is_some();
+            self.aborts.push(StoredAbort { is_deleted, ..abort });
+        }
+        Ok(is_found || is_deleted)
     }
 }
 

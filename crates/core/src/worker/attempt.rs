@@ -36,6 +36,8 @@ pub(super) enum AttemptResult {
     Crashed,
     /// Like `Unavailable`, because too many earlier handlers hang.
     Stuck(PublishError),
+    /// The handler failed after its message was aborted.
+    Aborted(PublishError),
 }
 
 impl From<Outcome> for AttemptResult {
@@ -65,6 +67,18 @@ impl From<Outcome> for AttemptResult {
 }
 
 impl AttemptResult {
+    /// The result of a call in which a message was aborted. Its failure is then no fault of any message.
+    pub(super) fn after_abort(self, is_shared: bool) -> Self {
+        match self {
+            _ if is_shared && self.blames_a_message() => Self::Cancelled,
+            Self::Failed(error)
+            | Self::Rejected(error, _)
+            | Self::Postponed(error, _)
+            | Self::Disconnected(error) => Self::Aborted(error),
+            result => result,
+        }
+    }
+
     /// Whether one message may have caused this result for a whole shared transaction.
     pub(super) fn blames_a_message(&self) -> bool {
         matches!(

@@ -151,7 +151,13 @@ impl Buffer {
         has_paused
     }
 
-    /// Takes the jobs of one call. A client has one abort signal for the whole call, so they are all
+    /// Lets the job of an aborted delivery expire, so that its next claim skips it. Returns whether it has one.
+    pub(super) fn mark_aborted(&mut self, row: &DeliveryRow, now: Instant) -> bool {
+        let job = self.jobs.iter_mut().flatten().find(|job| job.row.seq == row.seq);
+        job.map(|job| job.expires_at = Some(now)).is_some()
+    }
+
+    /// Takes the jobs of one call. A batch's abort signal is for the whole call, so they are all
     /// members of the same batch, or none is a member.
     pub(super) fn take(&mut self, subscriber: usize, batch_max: usize) -> Vec<Job> {
         let waiting = &mut self.jobs[subscriber];

@@ -22,21 +22,32 @@ use crate::store::delivery::{BatchMember, Membership, Update};
 /// How long the store may take to show that it is up.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Stores the update `before`, if there is one, and then calls the handler.
+/// What the engine keeps of a delivery that it has given to a handler.
+pub(super) struct Control {
+    pub(super) abort: watch::Sender<bool>,
+    /// It has the handler's result.
+    pub(super) claim: DeliveryClaim,
+}
+
+/// Stores the update `before`, if there is one, and then calls the handler. Each job gets a control.
 pub(super) fn call(
     setup: &Arc<Setup>,
     subscriber: usize,
     jobs: &[Job],
     before: Option<Update>,
-) -> impl Future<Output = AttemptResult> + use<> {
+) -> (Vec<Control>, impl Future<Output = AttemptResult> + use<>) {
     let members = Vec::from_iter(jobs.iter().filter_map(|job| job.row.member.as_deref().cloned()));
     let has_waited =
         !members.is_empty() && jobs.iter().any(|job| job.may_be_older_than(KNOWN_WITHIN));
     let is_undecided = jobs.iter().any(|job| job.row.membership == Membership::Undecided);
-    let mut deliveries = Vec::from_iter(jobs.iter().map(|job| delivery(setup, subscriber, job)));
+
+    let (deliveries, controls): (Vec<_>, Vec<_>) =
+        jobs.iter().map(|job| delivery(setup, subscriber, job)).unzip();
+    let signals = Vec::from_iter(controls.iter().map(|control| control.abort.clone()));
+
     let setup = Arc::clone(setup);
     setup.progress.begun(jobs.len() as u64);
-    async move {
+    let running = async move {
         if let Some(update) = before
             && !setup.deliveries.update(&[update]).await.is_ok_and(|found| found == [true])
         {
@@ -55,18 +66,21 @@ pub(super) fn call(
         }
 
         let undecided = if is_undecided { &members[..] } else { &[] };
-        let abort = watch::Sender::new(false);
-        deliveries.iter_mut().for_each(|one| one.abort = Some(abort.subscribe()));
         let mut running = pin!(attempt(&setup, subscriber, deliveries));
         tokio::select! {
             biased;
             result = &mut running => return result,
-            () = setup.cancellations.aborted(store, batch, undecided) => abort.send_replace(true),
+            () = setup.cancellations.aborted(store, batch, undecided) => {}
         };
+
+        for signal in signals {
+            signal.send_replace(true);
+        }
         Some(running.await)
             .filter(|result| !result.blames_a_message())
             .unwrap_or(AttemptResult::Cancelled)
-    }
+    };
+    (controls, running)
 }
 
 async fn attempt(setup: &Setup, subscriber: usize, deliveries: Vec<Delivery>) -> AttemptResult {
@@ -111,17 +125,23 @@ async fn keep_results(setup: &Setup, claims: &[DeliveryClaim]) -> AttemptResult 
     AttemptResult::Applied
 }
 
-fn delivery(setup: &Setup, subscriber: usize, Job { row, message, .. }: &Job) -> Delivery {
+fn delivery(
+    setup: &Setup,
+    subscriber: usize,
+    Job { row, message, .. }: &Job,
+) -> (Delivery, Control) {
     let subscriber = &setup.subscribers[subscriber];
     let mut claim = DeliveryClaim::new(row.seq, row.claim.unwrap_or_default());
     claim.isolation = subscriber.isolation;
+    let control = Control { abort: watch::Sender::new(false), claim: claim.clone() };
 
     // Any sender can write the header into the outbox.
     let is_from_outbox = row.message_seq != 0;
-    Delivery {
+    let delivery = Delivery {
         message: if is_from_outbox { message.without_record() } else { message.clone() },
         claim,
         subscriber: row.owner().to_owned(),
+        sent_at: row.created_at.unwrap_or(row.sent_at),
         attempt: row.attempts.saturating_add(1),
         is_last_attempt: setup.is_last_attempt(row),
         give_up: row.give_up.clone(),
@@ -129,6 +149,7 @@ fn delivery(setup: &Setup, subscriber: usize, Job { row, message, .. }: &Job) ->
         completions: Arc::clone(&setup.completions),
         write_turns: setup.completion_turns.clone().filter(|_| !subscriber.holds_transaction()),
         member: row.member.clone(),
-        abort: None,
-    }
+        abort: control.abort.subscribe(),
+    };
+    (delivery, control)
 }

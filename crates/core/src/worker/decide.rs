@@ -26,11 +26,13 @@ const LISTED_WITHIN: Duration = Duration::from_millis(200);
 pub(super) struct Decision {
     pub(super) transition: Transition,
     pub(super) report: Option<Box<Report>>,
+    /// See [`Update::result`](crate::store::delivery::Update::result).
+    pub(super) result: Option<String>,
 }
 
 impl From<Transition> for Decision {
     fn from(transition: Transition) -> Self {
-        Self { transition, report: None }
+        Self { transition, report: None, result: None }
     }
 }
 
@@ -56,6 +58,8 @@ pub(super) fn before_handler(
     let topic = message.topic();
     Err(Box::new(if row.is_applied {
         duplicate(setup, row).into()
+    } else if row.is_aborted {
+        Transition::Skip.into()
     } else if row.is_cancelled && row.membership == Membership::Undecided {
         // Only a member may be skipped, and the list is not up to date yet.
         Transition::Return { wait: LISTED_WITHIN }.into()
@@ -145,6 +149,12 @@ pub(super) fn after_handler(setup: &Setup, row: &DeliveryRow, result: &AttemptRe
         }
         AttemptResult::Duplicate => duplicate(setup, row),
         AttemptResult::Cancelled => Transition::Interrupt,
+        // The next claim skips it, unless the inbox shows that the handler has committed after all.
+        AttemptResult::Aborted(error) => Transition::Retry {
+            failure: failure(setup, row, error),
+            wait: Duration::ZERO,
+            order: order(setup, row),
+        },
         AttemptResult::Crashed => Transition::Crash { suspicion: suspects::after_crash(row) },
         AttemptResult::Unavailable(error) | AttemptResult::Stuck(error) => {
             Transition::Excuse(failure(setup, row, error))
@@ -206,10 +216,8 @@ fn failed(setup: &Setup, row: &DeliveryRow, error: &PublishError) -> Decision {
     let holds = reported_hold(order);
     let report = shown(row)
         .map(|message| Report::PublishFailed { seq, message, error: error.clone(), holds }.into());
-    Decision {
-        transition: Transition::Retry { failure: failure(setup, row, error), wait, order },
-        report,
-    }
+    let transition = Transition::Retry { failure: failure(setup, row, error), wait, order };
+    Decision { report, ..transition.into() }
 }
 
 pub(super) fn hung_error(setup: &Setup, row: &DeliveryRow) -> PublishError {
@@ -249,7 +257,7 @@ pub(super) fn quarantine(
     };
     let quarantine =
         Quarantine { failure, reason, order, counts_attempt, runs_give_up, keeps_claim: false };
-    Decision { transition: Transition::Quarantine(quarantine), report: Some(report.into()) }
+    Decision { report: Some(report.into()), ..Transition::Quarantine(quarantine).into() }
 }
 
 pub(super) fn order_in_quarantine(setup: &Setup, row: &DeliveryRow) -> Order {

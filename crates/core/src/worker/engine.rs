@@ -83,7 +83,7 @@ pub(super) async fn run(
                 engine.on_event(event, Instant::now()).unwrap_or_else(|error| setup.store_failed(error));
             }
             Some(arrival) = arrivals.recv() => engine.on_arrival(arrival),
-            Some((id, result)) = engine.handlers.next() => engine.on_handled(id, &result, Instant::now()),
+            Some((id, result)) = engine.handlers.next() => engine.on_handled(id, result, Instant::now()),
             () = &mut news => {
                 news = setup.deliveries.news();
                 engine.poller.wake();
@@ -277,7 +277,7 @@ impl Engine {
             self.slots
                 .ids()
                 .into_iter()
-                .for_each(|id| self.on_handled(id, &AttemptResult::Cancelled, now));
+                .for_each(|id| self.on_handled(id, AttemptResult::Cancelled, now));
         }
         self.results.is_done() || self.cancel_at.is_some_and(|at| now >= at + EXIT_WITHIN)
     }
@@ -317,7 +317,7 @@ impl Engine {
                     now,
                 );
             }
-            self.handlers.push(self.slots.start(Run { subscriber, jobs, started_at: now }).boxed());
+            self.handlers.push(self.slots.start(Run::new(subscriber, jobs, now)).boxed());
         }
     }
 
@@ -391,8 +391,11 @@ impl Engine {
         }
     }
 
-    fn on_handled(&mut self, id: u64, result: &AttemptResult, now: Instant) {
+    fn on_handled(&mut self, id: u64, result: AttemptResult, now: Instant) {
         let Some(run) = self.slots.end(id, now) else { return };
+        let is_aborted = run.jobs.iter().any(|job| job.row.is_aborted);
+        let result = &if is_aborted { result.after_abort(run.jobs.len() > 1) } else { result };
+
         self.demand.handler_ended(&run, result, now);
         if matches!(
             result,
@@ -404,15 +407,18 @@ impl Engine {
             return self.release_paused(now);
         }
         self.heartbeat.count(&run, result, now);
-        for job in &run.jobs {
+        for (index, job) in run.jobs.iter().enumerate() {
+            let mut decision =
+                self.hung.after_call(&self.setup, &run, &job.row, result, &mut self.results, now);
             if matches!(result, AttemptResult::Applied) {
+                decision.result = run.take_result(index);
+
                 let lag = self.setup.clock.now().duration_since(job.row.sent_at);
                 self.setup.timings.arrived(lag.try_into().unwrap_or_default(), AgeFrom::Creation);
                 self.setup.timings.published(now - run.started_at);
                 self.setup.progress.confirmed(1);
             }
-            let decision =
-                self.hung.after_call(&self.setup, &run, &job.row, result, &mut self.results, now);
+
             let next = self.finish(run.subscriber, &job.row, decision, now);
             self.admit(run.subscriber, next, now);
         }
@@ -458,6 +464,9 @@ impl Engine {
     /// A heartbeat has listed a claim of this worker, or of a dead one.
     fn on_claim_found(&mut self, row: &DeliveryRow, now: Instant) {
         if self.results.knows(row) {
+            if row.is_aborted && !self.slots.abort(row) && self.buffer.mark_aborted(row, now) {
+                self.release_unstarted(|_| false, now);
+            }
             return self.hung.give_up(&self.setup, &self.slots, row, &mut self.results, now);
         }
 

@@ -16,6 +16,7 @@ use crate::message::Message;
 use crate::publisher::{PublishClass, PublishError};
 use crate::schedule::Tick;
 use crate::store::delivery::{BatchMember, GiveUp, MemberResult};
+use crate::time::Timestamp;
 
 /// Runs a subscriber's transactions. Applications use a driver's step instead; this is for
 /// handlers that run elsewhere, such as in another process.
@@ -57,6 +58,8 @@ pub struct Delivery {
     pub claim: DeliveryClaim,
     /// The subscriber's name.
     pub subscriber: String,
+    /// When the message was sent or taken from a broker, by the database's clock.
+    pub sent_at: Timestamp,
     /// One more than the attempts that have failed.
     pub attempt: u32,
     /// Whether a failure quarantines the delivery.
@@ -68,8 +71,7 @@ pub struct Delivery {
     /// Only the calls of a store with one write lock have them.
     pub(super) write_turns: Option<Arc<WriteTurns>>,
     pub(super) member: Option<Box<BatchMember>>,
-    /// Only the calls of members have one.
-    pub(super) abort: Option<watch::Receiver<bool>>,
+    pub(super) abort: watch::Receiver<bool>,
 }
 
 impl Delivery {
@@ -86,21 +88,20 @@ impl Delivery {
         self.message.topic() == Tick::TOPIC && self.give_up.is_none()
     }
 
-    /// Whether the message's batch was [aborted](barrier::Barriers::abort) during this attempt. If the
-    /// handler then fails, the message is skipped. If it succeeds, its transaction commits as usual.
+    /// Whether [the message](crate::Outbox::abort) or [its batch](barrier::Barriers::abort) was aborted during
+    /// this attempt. If the handler then fails, the message is skipped.
+    /// If it succeeds, its transaction commits as usual.
     #[must_use]
     pub fn is_aborted(&self) -> bool {
-        self.abort.as_ref().is_some_and(|signal| *signal.borrow())
+        *self.abort.borrow()
     }
 
     /// Completes once [`Self::is_aborted`] is true.
     pub async fn aborted(&self) {
-        if let Some(mut signal) = self.abort.clone()
-            && signal.wait_for(|is_aborted| *is_aborted).await.is_ok()
-        {
-            return;
+        let mut signal = self.abort.clone();
+        if signal.wait_for(|is_aborted| *is_aborted).await.is_err() {
+            std::future::pending::<()>().await;
         }
-        std::future::pending().await
     }
 
     /// If the call's transaction must wait for its turn, the future does that. Dropping its output ends the turn.
@@ -110,16 +111,20 @@ impl Delivery {
         self.write_turns.clone().map(WriteTurns::take)
     }
 
-    /// Sets the member's result, which counts if this attempt succeeds. Outside a batch it is dropped.
+    /// Sets the message's result, which counts if this attempt succeeds.
+    ///
+    /// [`message_details`](super::message_details) has it for as long as the outcome is kept, and so does a batch's member.
     ///
     /// # Errors
     /// A refusal if it exceeds the limits of a member's outcome.
     pub fn set_result(&self, result: Json) -> barrier::Answer<()> {
         let text = result.as_str().to_owned();
         barrier::Outcome::ok().with_result(result).encode()?;
+
         if let Some(member) = self.member.as_deref().cloned() {
-            self.claim.set_result(MemberResult::new(member, &self.subscriber, text));
+            self.claim.set_result(MemberResult::new(member, &self.subscriber, text.clone()));
         }
+        self.claim.set_delivery_result(text);
         Ok(())
     }
 }

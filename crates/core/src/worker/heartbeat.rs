@@ -63,6 +63,7 @@ impl Heartbeat {
             AttemptResult::Postponed(..)
             | AttemptResult::Throttled(..)
             | AttemptResult::Cancelled
+            | AttemptResult::Aborted(_)
             | AttemptResult::Duplicate => return,
             AttemptResult::Applied => (run.jobs.len() as u64, 0),
             _ => (0, run.jobs.len() as u64),

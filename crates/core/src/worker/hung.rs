@@ -103,6 +103,7 @@ impl HungCalls {
             AttemptResult::Applied
             | AttemptResult::Duplicate
             | AttemptResult::Failed(_)
+            | AttemptResult::Aborted(_)
             | AttemptResult::Rejected(..) => false,
             AttemptResult::Cancelled | AttemptResult::Crashed => run.is_overdue(setup, now),
             _ => recorded.is_some(),

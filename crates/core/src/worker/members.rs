@@ -21,7 +21,7 @@ pub(super) fn stored(setup: &Setup, updates: &[Update]) {
             barrier,
             deliveries,
             first_id,
-            "skipped members of a cancelled batch"
+            "skipped members that were cancelled, or whose batch was"
         );
     }
     if updates.iter().any(|one| one.member.is_some()) {

@@ -5,6 +5,7 @@
 //! transaction also records the message in the inbox, so its writes are applied once. A handler that calls
 //! another service can run [without a transaction](Subscriber::without_transaction).
 
+mod aborts;
 mod attempt;
 mod buffer;
 mod call;
@@ -15,6 +16,7 @@ mod decide;
 mod demand;
 mod deploys;
 mod engine;
+mod expiry;
 mod handler;
 mod heartbeat;
 mod hung;
@@ -60,7 +62,7 @@ pub use context::in_context;
 pub use handler::{Delivery, Handler, Outcome};
 pub use idle::has_work;
 pub use in_process::Completion;
-pub use message_status::message_status;
+pub use message_status::{count_messages, list_messages, message_details, message_status};
 pub use registry::{remove_subscriber, remove_subscriber_with, subscribers};
 pub use subscriber::Subscriber;
 pub use ticks::{run_now, run_tick};
@@ -77,7 +79,10 @@ use crate::relay::{
     Hold, Progress, Readiness, RelayCounters, RelaySettings, Report, Routes, Timings,
 };
 use crate::store::RelayId;
-pub use crate::store::delivery::{DeliveryStatus, GiveUp, HandlingState, HandlingStatus};
+pub use crate::store::delivery::{
+    DeliveryDetails, DeliveryStatus, GiveUp, HandlingCounts, HandlingDetails, HandlingFilter,
+    HandlingPage, HandlingState, HandlingStatus,
+};
 use crate::time::Clock;
 
 /// Runs subscribers in this process. See [`crate::worker`].

@@ -160,8 +160,8 @@ impl Results {
             self.since = now;
         }
         self.open.entry((row.seq, row.claim)).or_default();
-        let Decision { transition, report } = decision.into();
-        let update = transition.of(row);
+        let Decision { transition, report, result } = decision.into();
+        let update = Update { result, ..transition.of(row) };
         let ends = update.change.outcome().is_some();
         self.pending.push(Unstored { update, report, may_be_stored: false });
         ends

@@ -29,6 +29,12 @@ pub(super) fn with_new_options(
         .then_some(Transition::FreeKey(order))
 }
 
+/// Whether a deploy that takes its topic again would requeue the delivery.
+pub(super) fn awaits_topic(setup: &Setup, row: &DeliveryRow) -> bool {
+    row.reason.as_deref() == Some(QuarantineReason::NoRoute.as_str())
+        && transition(setup, row, None).is_some()
+}
+
 /// With `latest`, only an operator may run an update after a newer one.
 pub(super) fn transition(
     setup: &Setup,

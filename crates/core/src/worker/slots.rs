@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::attempt::AttemptResult;
 use super::buffer::Job;
-use super::call::call;
+use super::call::{Control, call};
 use super::setup::Setup;
 use super::subscriber::Subscriber;
 use super::suspects;
@@ -31,9 +31,20 @@ pub(super) struct Run {
     pub(super) subscriber: usize,
     pub(super) jobs: Vec<Job>,
     pub(super) started_at: Instant,
+    /// One for each job, once the run has started.
+    controls: Vec<Control>,
 }
 
 impl Run {
+    pub(super) fn new(subscriber: usize, jobs: Vec<Job>, now: Instant) -> Self {
+        Self { subscriber, jobs, started_at: now, controls: Vec::new() }
+    }
+
+    /// Takes the result that the handler has set for a job, unless its transaction has stored it.
+    pub(super) fn take_result(&self, job: usize) -> Option<String> {
+        self.controls.get(job)?.claim.take_delivery_result()
+    }
+
     pub(super) fn is_hung(&self, setup: &Setup, now: Instant) -> bool {
         self.outlasts_timeout(setup, HUNG_AFTER, now)
     }
@@ -274,7 +285,23 @@ impl Slots {
         Some(&self.runs.get(&self.alone.take()?)?.jobs.first()?.row)
     }
 
-    pub(super) fn start(&mut self, run: Run) -> impl Future<Output = (u64, AttemptResult)> + use<> {
+    /// Signals the handler of an aborted delivery. Returns whether one is running.
+    pub(super) fn abort(&mut self, row: &DeliveryRow) -> bool {
+        let mut jobs =
+            self.runs.values_mut().flat_map(|run| run.jobs.iter_mut().zip(&run.controls));
+        let Some((job, control)) = jobs.find(|(job, _)| job.row.seq == row.seq) else {
+            return false;
+        };
+
+        job.row.is_aborted = true;
+        control.abort.send_replace(true);
+        true
+    }
+
+    pub(super) fn start(
+        &mut self,
+        mut run: Run,
+    ) -> impl Future<Output = (u64, AttemptResult)> + use<> {
         self.last += 1;
         let (id, subscriber) = (self.last, run.subscriber);
         self.shares[subscriber].runs += 1;
@@ -292,7 +319,8 @@ impl Slots {
             self.turn = Some((id, self.reserved_turn.take().unwrap_or_else(|| turns.begin())));
         }
 
-        let running = call(&self.setup, subscriber, &run.jobs, before);
+        let (controls, running) = call(&self.setup, subscriber, &run.jobs, before);
+        run.controls = controls;
         self.runs.insert(id, run);
         running.map(move |result| (id, result))
     }

@@ -44,6 +44,7 @@ pub struct Subscriber {
     pub(super) is_latest: bool,
     pub(super) wait: Duration,
     pub(super) continues_after_give_up: bool,
+    pub(super) discard_after: Option<Duration>,
     /// If this subscriber takes give-up deliveries, the subscriber whose quarantines they tell of.
     gives_up_for: Option<ConsumerName>,
     concurrency: Option<usize>,
@@ -168,6 +169,7 @@ impl Subscriber {
             is_latest: false,
             wait: Duration::ZERO,
             continues_after_give_up: false,
+            discard_after: None,
             gives_up_for: None,
             concurrency: None,
             attempts_max: None,
@@ -225,6 +227,15 @@ impl Subscriber {
     /// If an operator retries the message, it runs after those that are waiting.
     pub fn continue_after_give_up(self) -> Self {
         Self { continues_after_give_up: true, ..self }
+    }
+
+    /// Discards a message once it has been quarantined for this long, which frees its key. The time is at least
+    /// a second. By default, a quarantined message stays until an operator acts.
+    ///
+    /// A message stays while a deploy or `barrier retry` could still run it, or while its
+    /// [give-up handler](Self::on_give_up) has not finished.
+    pub fn discard_after(self, time: Duration) -> Self {
+        Self { discard_after: Some(time), ..self }
     }
 
     /// Skips each waiting message that is directly followed by one with the same key and topic. A message that
@@ -349,6 +360,8 @@ impl Subscriber {
             "the wait (wait_ms) needs the option latest, and must be at most a day"
         } else if self.period_max.is_some_and(|max| self.schedule.is_none() || max.as_secs() == 0) {
             "the longest period (period_max_ms) needs a schedule, and must be at least a second"
+        } else if self.discard_after.is_some_and(|time| time.as_secs() == 0) {
+            "the time in quarantine (discard_after_ms) must be at least a second"
         } else if self.attempts_max == Some(0) {
             "the limit on attempts must be at least 1"
         } else {

@@ -38,3 +38,8 @@ pub(super) fn another_try(
     let undecodable = Some(Box::new(Undecodable { worker: None, requeues: requeues + 1 }));
     revive::transition(setup, row, Some(FailedAttempt { undecodable, ..latest.clone() }))
 }
+
+/// Whether the next deploy would requeue the delivery.
+pub(super) fn awaits_deploy(setup: &Setup, row: &DeliveryRow) -> bool {
+    another_try(setup, row, &BTreeSet::new()).is_some()
+}

@@ -7,7 +7,9 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use tokio::time::{Instant, sleep};
 
+use super::aborts::AbortSweep;
 use super::deploys::DeployWatch;
+use super::expiry::Expiry;
 use super::queue_warnings::{QueueWarnings, warn_of_old_readers};
 use super::register;
 use super::requeue::UnwantedMessages;
@@ -42,6 +44,8 @@ pub(super) struct Watch<'a> {
     upgrade: Upgrade,
     members: Sweep,
     backoffs: BackoffSweep,
+    aborts: AbortSweep,
+    expiry: Expiry,
     deploys: DeployWatch,
     unwanted: UnwantedMessages,
     queue_warnings: QueueWarnings,
@@ -59,6 +63,8 @@ impl<'a> Watch<'a> {
             upgrade: Upgrade::default(),
             members: Sweep::default(),
             backoffs: BackoffSweep::default(),
+            aborts: AbortSweep::default(),
+            expiry: Expiry::default(),
             deploys: DeployWatch::default(),
             unwanted: UnwantedMessages::default(),
             queue_warnings: QueueWarnings::default(),
@@ -116,6 +122,15 @@ impl<'a> Watch<'a> {
             .await?;
         if is_due {
             register::warn_of_other_targets(setup, &relays);
+        }
+        self.expiry.step(setup).await.unwrap_or_else(|error| setup.store_failed(error));
+
+        // The workers that run a relay may be of an earlier release, so one that stands by looks now and then.
+        if peers.has_aborts
+            && (role != Role::StandingBy || is_due)
+            && let Err(error) = self.aborts.step(setup, &registry).await
+        {
+            setup.store_failed(error);
         }
         if role != Role::StandingBy {
             // The search may still find a subscriber for the members.

@@ -3,13 +3,15 @@
 //! A failed statement leaves a MySQL transaction open, and the caller may still commit it. So a
 //! send that fails writes none of its messages.
 
-use sendoff_core::outbox::{Cancel, Transaction};
+use sendoff_core::outbox::{Abort, Cancel, Transaction};
 use sendoff_core::store::delivery::BatchMember;
-use sendoff_core::{Error, ErrorKind, Message};
+use sendoff_core::{Error, ErrorKind, Limits, Message};
 
 use super::executor::{Executor, MySqlAsync, Value};
+use super::fields::fields;
 use super::sql::trigger::Keys;
 use super::{sql, trigger};
+use crate::sql::delivery::{Dialect, application};
 
 /// Limits for one statement, unless a single message is larger. No usable server has a smaller
 /// `max_allowed_packet`.
@@ -55,6 +57,37 @@ impl Cancel<super::Sqlx09> for sqlx::Transaction<'_, sqlx::MySql> {
     async fn cancel_delayed(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
         cancel(self, source, id).await
     }
+}
+
+impl Abort<MySqlAsync> for mysql_async::Transaction<'_> {
+    async fn abort_message(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
+        abort(self, source, id).await
+    }
+}
+
+#[cfg(feature = "sqlx-0_9-mysql")]
+impl Abort<super::Sqlx09> for sqlx::Transaction<'_, sqlx::MySql> {
+    async fn abort_message(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
+        abort(self, source, id).await
+    }
+}
+
+async fn abort<E: Executor>(transaction: &mut E, source: &str, id: &str) -> Result<bool, E::Error> {
+    // No message has such a name, and it could be too long to be written into the statement.
+    if id.len().max(source.len()) > Limits::NAME_BYTES_MAX {
+        return Ok(false);
+    }
+
+    let find = application::find_abortable(Dialect::MySql, source, id);
+    let found = transaction.query(&find.text, Vec::new()).await?;
+
+    let is_found = !found.is_empty();
+    let is_deleted = cancel(transaction, source, id).await?;
+    for row in found {
+        let insert = application::insert_abort(Dialect::MySql, source, id, fields(row), is_deleted);
+        transaction.command(&insert.text).await?;
+    }
+    Ok(is_found || is_deleted)
 }
 
 async fn cancel<E: Executor>(

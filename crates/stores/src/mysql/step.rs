@@ -16,7 +16,10 @@ use super::error::kind_of;
 use super::executor::Executor;
 use super::fields::{execute, query};
 use super::inbox::admit;
-use crate::sql::inbox::guard::{CHECK_CLAIM, Guard, KEEP_RESULT, RENAME, claim_lost, rolled_back};
+use crate::sql::delivery::Dialect;
+use crate::sql::inbox::guard::{
+    CHECK_CLAIM, Guard, KEEP_RESULT, RENAME, claim_lost, keep_delivery_result, rolled_back,
+};
 use crate::sql::step::{Transact, set_isolation};
 use crate::sql::value::Value;
 
@@ -154,6 +157,9 @@ where
                 .map_err(failed)?
                 .pop()
                 .ok_or_else(claim_lost)?;
+        }
+        if let Some(keep) = keep_delivery_result(Dialect::MySql, claim) {
+            transaction.command(&keep.text).await.map_err(failed)?;
         }
         if let Some(result) = claim.and_then(DeliveryClaim::take_result) {
             execute(&mut transaction, KEEP_RESULT, result.columns().map(Value::text))

@@ -112,12 +112,14 @@ async fn insert_many(
     Ok(())
 }
 
+/// Runs the statement that cancels or aborts a message.
 pub(super) async fn cancel(
     client: &Client,
     schema: &SchemaName,
+    statement: &'static str,
     source: &str,
     id: &str,
 ) -> Result<bool, tokio_postgres::Error> {
     let params: [(&(dyn ToSql + Sync), Type); 2] = [(&id, Type::TEXT), (&source, Type::TEXT)];
-    Ok(client.execute_typed(&schema.sql(sql::action::CANCEL), &params).await? == 1)
+    Ok(client.execute_typed(&schema.sql(statement), &params).await? == 1)
 }

@@ -1,13 +1,13 @@
 //! The migrations, and the objects that they create.
 
 /// The version that this program needs.
-pub(super) const VERSION: u32 = 15;
+pub(super) const VERSION: u32 = 16;
 
 /// The oldest schema version whose programs can use [`VERSION`].
 pub(super) const USABLE_FROM: u32 = 2;
 
 /// Every migration is idempotent.
-pub(super) const MIGRATIONS: [(u32, &str); 15] = [
+pub(super) const MIGRATIONS: [(u32, &str); 16] = [
     (1, include_str!("migrations/0001_outbox.sql")),
     (
         2,
@@ -108,6 +108,15 @@ pub(super) const MIGRATIONS: [(u32, &str); 15] = [
             include_str!("migrations/0015_message_status.sql"),
         ),
     ),
+    (
+        16,
+        concat!(
+            include_str!("migrations/0016_deliveries.sql"),
+            include_str!("migrations/0016_queries.sql"),
+            include_str!("migrations/0016_grants.sql"),
+            include_str!("migrations/0016_batches.sql"),
+        ),
+    ),
 ];
 
 /// Tables, indexes and sequences in the schema `sendoff`.
@@ -198,6 +207,12 @@ pub(super) const RELATIONS: &[&str] = &[
     "outbox_floor",
     "outbox_floor_line",
     "barrier_result",
+    "outbox_outcome_outcome",
+    "outbox_result",
+    "outbox_result_id",
+    "outbox_result_kept_at",
+    "outbox_abort",
+    "outbox_abort_settled_at",
 ];
 
 /// A name covers all its overloads. One that an application might use too has its argument types.
@@ -294,10 +309,19 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "barrier_abort",
     "barrier_guard",
     "barrier_ascend",
+    "barrier_headers_refusal",
+    "barrier_create_checked",
+    "barrier_create_with_headers",
     "outbox_lower_floors",
     "outbox_wake",
     "wake_on_send",
     "outbox_message_status",
+    "outbox_check_listing",
+    "outbox_list_messages",
+    "outbox_count_messages",
+    "outbox_message_details",
+    "outbox_abort",
+    "delivery_keep_result",
 ];
 
 pub(super) const TRIGGERS: &[&str] = &["outbox_record_keys", "zz_outbox_check"];

@@ -33,10 +33,12 @@ pub enum Role {
     Operator,
     /// Sends messages through the WAL with `sendoff.emit`, and reads nothing.
     Emitter,
+    /// Aborts messages that are due or running, whatever their source, and reads nothing.
+    Canceller,
 }
 
 impl Role {
-    /// All roles except [`Self::Emitter`], which is granted only by name.
+    /// All roles except [`Self::Emitter`] and [`Self::Canceller`], which are granted only by name.
     pub const ALL: [Self; 7] = [
         Self::Writer,
         Self::Acker,
@@ -59,6 +61,7 @@ impl Role {
             Self::Host => "sendoff_host",
             Self::Operator => "sendoff_operator",
             Self::Emitter => "sendoff_emitter",
+            Self::Canceller => "sendoff_canceller",
         }
     }
 
@@ -72,6 +75,7 @@ impl Role {
             Self::Host => sql::HOST,
             Self::Operator => sql::OPERATOR,
             Self::Emitter => sql::EMITTER,
+            Self::Canceller => sql::CANCELLER,
         }
     }
 }

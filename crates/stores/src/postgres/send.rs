@@ -4,10 +4,11 @@
 //! mode. Sending without a transaction does not compile.
 
 use sendoff_core::Message;
-use sendoff_core::outbox::{Cancel, Transaction};
+use sendoff_core::outbox::{Abort, Cancel, Transaction};
 
 use super::insert::{DEFAULT_OUTBOX, cancel, insert_all};
 use super::schema_name::DEFAULT_SCHEMA;
+use super::sql::action::{ABORT, CANCEL};
 use super::within::Within;
 
 /// The [`Transaction`] driver marker for tokio-postgres. It is always inferred.
@@ -50,13 +51,26 @@ impl Transaction<TokioPostgres> for Within<tokio_postgres::Transaction<'_>> {
 
 impl Cancel<TokioPostgres> for tokio_postgres::Transaction<'_> {
     async fn cancel_delayed(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
-        cancel(self.client(), &DEFAULT_SCHEMA, source, id).await
+        cancel(self.client(), &DEFAULT_SCHEMA, CANCEL, source, id).await
+    }
+}
+
+impl Abort<TokioPostgres> for tokio_postgres::Transaction<'_> {
+    async fn abort_message(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
+        cancel(self.client(), &DEFAULT_SCHEMA, ABORT, source, id).await
     }
 }
 
 impl Cancel<TokioPostgres> for Within<tokio_postgres::Transaction<'_>> {
     async fn cancel_delayed(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
         let (transaction, schema, _) = self.parts();
-        cancel(transaction.client(), schema, source, id).await
+        cancel(transaction.client(), schema, CANCEL, source, id).await
+    }
+}
+
+impl Abort<TokioPostgres> for Within<tokio_postgres::Transaction<'_>> {
+    async fn abort_message(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
+        let (transaction, schema, _) = self.parts();
+        cancel(transaction.client(), schema, ABORT, source, id).await
     }
 }

@@ -1,11 +1,12 @@
 //! Sends messages in a deadpool-postgres 0.14 transaction.
 
 use sendoff_core::Message;
-use sendoff_core::outbox::{Cancel, Transaction};
+use sendoff_core::outbox::{Abort, Cancel, Transaction};
 
 use super::insert::{DEFAULT_OUTBOX, cancel, insert_all, insert_one};
 use super::schema_name::DEFAULT_SCHEMA;
 use super::sql;
+use super::sql::action::{ABORT, CANCEL};
 use super::within::Within;
 
 /// The [`Transaction`] driver marker for deadpool-postgres 0.14. It is always inferred.
@@ -58,13 +59,26 @@ impl Transaction<Deadpool> for Within<deadpool_postgres::Transaction<'_>> {
 
 impl Cancel<Deadpool> for deadpool_postgres::Transaction<'_> {
     async fn cancel_delayed(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
-        cancel(self.client(), &DEFAULT_SCHEMA, source, id).await
+        cancel(self.client(), &DEFAULT_SCHEMA, CANCEL, source, id).await
+    }
+}
+
+impl Abort<Deadpool> for deadpool_postgres::Transaction<'_> {
+    async fn abort_message(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
+        cancel(self.client(), &DEFAULT_SCHEMA, ABORT, source, id).await
     }
 }
 
 impl Cancel<Deadpool> for Within<deadpool_postgres::Transaction<'_>> {
     async fn cancel_delayed(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
         let (transaction, schema, _) = self.parts();
-        cancel(transaction.client(), schema, source, id).await
+        cancel(transaction.client(), schema, CANCEL, source, id).await
+    }
+}
+
+impl Abort<Deadpool> for Within<deadpool_postgres::Transaction<'_>> {
+    async fn abort_message(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
+        let (transaction, schema, _) = self.parts();
+        cancel(transaction.client(), schema, ABORT, source, id).await
     }
 }

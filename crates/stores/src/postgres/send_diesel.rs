@@ -8,11 +8,12 @@ use diesel::sql_query;
 use diesel::sql_types::{Array, BigInt, Binary, Nullable, Text};
 use diesel_async::{AnsiTransactionManager, AsyncPgConnection, RunQueryDsl, TransactionManager};
 use sendoff_core::Message;
-use sendoff_core::outbox::{Cancel, Transaction};
+use sendoff_core::outbox::{Abort, Cancel, Transaction};
 
 use super::insert::{DEFAULT_OUTBOX, Destination, parts};
 use super::schema_name::{DEFAULT_SCHEMA, SchemaName};
 use super::sql;
+use super::sql::action::{ABORT, CANCEL};
 use super::within::Within;
 
 /// The [`Transaction`] driver marker for diesel-async 0.9. It is always inferred.
@@ -153,23 +154,38 @@ async fn insert_many(
 
 impl Cancel<Diesel> for InTransaction<'_> {
     async fn cancel_delayed(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
-        cancel(self.0, &DEFAULT_SCHEMA, source, id).await
+        cancel(self.0, &DEFAULT_SCHEMA, CANCEL, source, id).await
+    }
+}
+
+impl Abort<Diesel> for InTransaction<'_> {
+    async fn abort_message(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
+        cancel(self.0, &DEFAULT_SCHEMA, ABORT, source, id).await
     }
 }
 
 impl Cancel<Diesel> for Within<InTransaction<'_>> {
     async fn cancel_delayed(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
         let (transaction, schema, _) = self.parts();
-        cancel(transaction.0, schema, source, id).await
+        cancel(transaction.0, schema, CANCEL, source, id).await
     }
 }
 
+impl Abort<Diesel> for Within<InTransaction<'_>> {
+    async fn abort_message(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
+        let (transaction, schema, _) = self.parts();
+        cancel(transaction.0, schema, ABORT, source, id).await
+    }
+}
+
+/// Runs [`CANCEL`] or [`ABORT`].
 async fn cancel(
     connection: &mut AsyncPgConnection,
     schema: &SchemaName,
+    statement: &'static str,
     source: &str,
     id: &str,
 ) -> Result<bool, Error> {
-    let query = sql_query(schema.sql(sql::action::CANCEL));
+    let query = sql_query(schema.sql(statement));
     Ok(query.bind::<Text, _>(id).bind::<Text, _>(source).execute(connection).await? == 1)
 }

@@ -2,11 +2,12 @@
 
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, Statement, Value};
 use sendoff_core::Message;
-use sendoff_core::outbox::{Cancel, Transaction};
+use sendoff_core::outbox::{Abort, Cancel, Transaction};
 
 use super::insert::{DEFAULT_OUTBOX, Destination, parts};
 use super::schema_name::{DEFAULT_SCHEMA, SchemaName};
 use super::sql;
+use super::sql::action::{ABORT, CANCEL};
 use super::within::Within;
 
 /// The [`Transaction`] driver marker for SeaORM 2. It is always inferred.
@@ -98,24 +99,39 @@ fn row(message: &Message) -> [Value; 7] {
 
 impl Cancel<SeaOrm> for DatabaseTransaction {
     async fn cancel_delayed(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
-        cancel(self, &DEFAULT_SCHEMA, source, id).await
+        cancel(self, &DEFAULT_SCHEMA, CANCEL, source, id).await
+    }
+}
+
+impl Abort<SeaOrm> for DatabaseTransaction {
+    async fn abort_message(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
+        cancel(self, &DEFAULT_SCHEMA, ABORT, source, id).await
     }
 }
 
 impl Cancel<SeaOrm> for Within<DatabaseTransaction> {
     async fn cancel_delayed(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
         let (transaction, schema, _) = self.parts();
-        cancel(transaction, schema, source, id).await
+        cancel(transaction, schema, CANCEL, source, id).await
     }
 }
 
+impl Abort<SeaOrm> for Within<DatabaseTransaction> {
+    async fn abort_message(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
+        let (transaction, schema, _) = self.parts();
+        cancel(transaction, schema, ABORT, source, id).await
+    }
+}
+
+/// Runs [`CANCEL`] or [`ABORT`].
 async fn cancel(
     transaction: &DatabaseTransaction,
     schema: &SchemaName,
+    statement: &'static str,
     source: &str,
     id: &str,
 ) -> Result<bool, DbErr> {
-    let (backend, cancel) = (check(transaction)?, schema.sql(sql::action::CANCEL));
+    let (backend, cancel) = (check(transaction)?, schema.sql(statement));
     let statement = Statement::from_sql_and_values(backend, cancel, [text(id), text(source)]);
     Ok(transaction.execute_raw(statement).await?.rows_affected() == 1)
 }

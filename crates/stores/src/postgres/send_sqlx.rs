@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 
 use sendoff_core::Message;
-use sendoff_core::outbox::{Cancel, Transaction};
+use sendoff_core::outbox::{Abort, Cancel, Transaction};
 use sqlx::encode::IsNull;
 use sqlx::error::BoxDynError;
 use sqlx::postgres::types::Oid;
@@ -17,6 +17,7 @@ use sqlx::{AssertSqlSafe, Encode, PgConnection, Postgres, SqlSafeStr, SqlStr, Ty
 use super::insert::{DEFAULT_OUTBOX, Destination, parts};
 use super::schema_name::{DEFAULT_SCHEMA, SchemaName};
 use super::sql;
+use super::sql::action::{ABORT, CANCEL};
 use super::wire::Time;
 use super::within::Within;
 
@@ -149,24 +150,39 @@ async fn insert_all(
 
 impl Cancel<Sqlx> for sqlx::Transaction<'_, Postgres> {
     async fn cancel_delayed(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
-        cancel(self, &DEFAULT_SCHEMA, true, source, id).await
+        cancel(self, &DEFAULT_SCHEMA, true, CANCEL, source, id).await
+    }
+}
+
+impl Abort<Sqlx> for sqlx::Transaction<'_, Postgres> {
+    async fn abort_message(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
+        cancel(self, &DEFAULT_SCHEMA, true, ABORT, source, id).await
     }
 }
 
 impl Cancel<Sqlx> for Within<sqlx::Transaction<'_, Postgres>> {
     async fn cancel_delayed(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
         let (transaction, schema, named) = self.parts();
-        cancel(transaction, schema, named, source, id).await
+        cancel(transaction, schema, named, CANCEL, source, id).await
     }
 }
 
+impl Abort<Sqlx> for Within<sqlx::Transaction<'_, Postgres>> {
+    async fn abort_message(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
+        let (transaction, schema, named) = self.parts();
+        cancel(transaction, schema, named, ABORT, source, id).await
+    }
+}
+
+/// Runs [`CANCEL`] or [`ABORT`].
 async fn cancel(
     connection: &mut PgConnection,
     schema: &SchemaName,
     named: bool,
+    statement: &'static str,
     source: &str,
     id: &str,
 ) -> Result<bool, sqlx::Error> {
-    let query = sqlx::query(text(schema, sql::action::CANCEL)).bind(id).bind(source);
+    let query = sqlx::query(text(schema, statement)).bind(id).bind(source);
     Ok(query.persistent(named).execute(connection).await?.rows_affected() == 1)
 }

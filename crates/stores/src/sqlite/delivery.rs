@@ -19,13 +19,27 @@ pub(super) struct Threads {
     pub(super) admin: Arc<Worker>,
 }
 
-fn values(statement: &Statement) -> Vec<Value> {
+pub(super) fn values(statement: &Statement) -> Vec<Value> {
     let value = |param: &Param| match param {
         Param::Integer(Some(number)) => Value::Integer(*number),
         Param::Text(Some(text)) => Value::text(text),
         _ => Value::Null,
     };
     statement.params.iter().map(value).collect()
+}
+
+/// Binds a shared statement for a transaction of sqlx.
+#[cfg(feature = "sqlx-0_9-sqlite")]
+pub(super) fn sqlx_query(
+    statement: Statement,
+) -> sqlx::query::Query<'static, sqlx::Sqlite, sqlx::sqlite::SqliteArguments> {
+    let query = sqlx::query(sqlx::AssertSqlSafe(statement.text));
+
+    statement.params.into_iter().fold(query, |query, param| match param {
+        Param::Integer(number) => query.bind(number),
+        Param::Text(text) => query.bind(text),
+        _ => query.bind(None::<i64>),
+    })
 }
 
 #[async_trait]

@@ -10,10 +10,12 @@
 
 use rusqlite::{Connection, OptionalExtension, Savepoint, Transaction};
 use sendoff_core::Message;
-use sendoff_core::outbox::{BlockingCancel, BlockingTransaction};
+use sendoff_core::outbox::{BlockingAbort, BlockingCancel, BlockingTransaction};
 use sendoff_core::store::delivery::BatchMember;
 
-use super::sql;
+use super::delivery::values;
+use super::{sql, value};
+use crate::sql::delivery::{Dialect, application};
 
 /// The marker type for rusqlite in [`BlockingTransaction`]. Callers do not need to name it.
 #[derive(Debug, Clone, Copy)]
@@ -53,6 +55,35 @@ impl BlockingCancel<Rusqlite> for Savepoint<'_> {
     fn cancel_delayed(&self, source: &str, id: &str) -> Result<bool, Self::Error> {
         cancel(self, source, id)
     }
+}
+
+impl BlockingAbort<Rusqlite> for Transaction<'_> {
+    fn abort_message(&self, source: &str, id: &str) -> Result<bool, Self::Error> {
+        abort(self, source, id)
+    }
+}
+
+impl BlockingAbort<Rusqlite> for Savepoint<'_> {
+    fn abort_message(&self, source: &str, id: &str) -> Result<bool, Self::Error> {
+        abort(self, source, id)
+    }
+}
+
+/// A transaction that has read cannot wait for the write lock, so an abort takes that lock first.
+const LOCK_FOR_WRITING: &str = "DELETE FROM sendoff_outbox_abort WHERE false";
+
+fn abort(transaction: &Connection, source: &str, id: &str) -> Result<bool, rusqlite::Error> {
+    transaction.execute(LOCK_FOR_WRITING, [])?;
+    let find = application::find_abortable(Dialect::Sqlite, source, id);
+    let found = value::query(transaction, &find.text, values(&find))?;
+
+    let is_found = !found.is_empty();
+    let is_deleted = cancel(transaction, source, id)?;
+    for row in found {
+        let insert = application::insert_abort(Dialect::Sqlite, source, id, row, is_deleted);
+        value::execute(transaction, &insert.text, values(&insert))?;
+    }
+    Ok(is_found || is_deleted)
 }
 
 fn cancel(transaction: &Connection, source: &str, id: &str) -> Result<bool, rusqlite::Error> {
@@ -116,11 +147,13 @@ pub use with_sqlx::Sqlx09;
 #[cfg(feature = "sqlx-0_9-sqlite")]
 mod with_sqlx {
     use sendoff_core::Message;
-    use sendoff_core::outbox::{Cancel, Transaction};
+    use sendoff_core::outbox::{Abort, Cancel, Transaction};
     use sendoff_core::store::delivery::BatchMember;
-    use sqlx::{Acquire, Sqlite, SqliteConnection};
+    use sqlx::{Acquire, Row, Sqlite, SqliteConnection};
 
-    use super::sql;
+    use super::{Dialect, LOCK_FOR_WRITING, application, sql};
+    use crate::sql::value::{Fields, Value};
+    use crate::sqlite::delivery::sqlx_query;
 
     /// The marker type for sqlx 0.9 in [`Transaction`]. Callers do not need to name it.
     #[derive(Debug, Clone, Copy)]
@@ -156,6 +189,26 @@ mod with_sqlx {
                 insert(self, &report).await?;
             }
             Ok(!headers.is_empty())
+        }
+    }
+
+    impl Abort<Sqlx09> for sqlx::Transaction<'_, Sqlite> {
+        async fn abort_message(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
+            sqlx::query(LOCK_FOR_WRITING).execute(&mut **self).await?;
+            let find = application::find_abortable(Dialect::Sqlite, source, id);
+            let found = sqlx_query(find).fetch_all(&mut **self).await?;
+
+            let is_deleted = self.cancel_delayed(source, id).await?;
+            for row in &found {
+                // SQLite converts any value to bytes, and numbers are parsed from those.
+                let columns = (0..row.len()).map(|at| row.try_get_unchecked(at).map(Value::Blob));
+                let row = Fields::new(columns.collect::<Result<_, _>>()?);
+
+                let insert =
+                    application::insert_abort(Dialect::Sqlite, source, id, row, is_deleted);
+                sqlx_query(insert).execute(&mut **self).await?;
+            }
+            Ok(!found.is_empty() || is_deleted)
         }
     }
 

@@ -125,7 +125,7 @@ pub(super) const NOW: &str = concat!("SELECT ", now!());
 
 // Schema.
 
-pub(super) const MIGRATIONS: [&str; 11] = [
+pub(super) const MIGRATIONS: [&str; 12] = [
     include_str!("migrations/0001_outbox.sql"),
     include_str!("migrations/0002_barrier.sql"),
     concat!(
@@ -148,6 +148,11 @@ pub(super) const MIGRATIONS: [&str; 11] = [
         include_str!("migrations/0011_schedules.sql"),
         "\n",
         include_str!("migrations/0011_batches.sql")
+    ),
+    concat!(
+        include_str!("migrations/0012_deliveries.sql"),
+        "\n",
+        include_str!("migrations/0012_batches.sql")
     ),
 ];
 
@@ -173,7 +178,7 @@ pub(super) const OBJECTS: &str =
     r"SELECT name FROM sqlite_schema WHERE name LIKE 'sendoff\_%' ESCAPE '\'";
 
 /// The objects that the migrations create, in display order.
-pub(super) const OBJECTS_NEEDED: [&str; 70] = [
+pub(super) const OBJECTS_NEEDED: [&str; 76] = [
     "sendoff_schema_version",
     "sendoff_outbox",
     "sendoff_outbox_ready",
@@ -244,6 +249,12 @@ pub(super) const OBJECTS_NEEDED: [&str; 70] = [
     "sendoff_barrier_result",
     "sendoff_outbox_cancel",
     "sendoff_outbox_command",
+    "sendoff_outbox_outcome_outcome",
+    "sendoff_outbox_result",
+    "sendoff_outbox_result_id",
+    "sendoff_outbox_result_kept_at",
+    "sendoff_outbox_abort",
+    "sendoff_outbox_abort_settled_at",
 ];
 
 // Fetches.

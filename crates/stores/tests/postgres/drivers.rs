@@ -1,6 +1,6 @@
 //! Messages and assertions shared by the tests of each driver.
 
-use sendoff_core::outbox::Cancel;
+use sendoff_core::outbox::Abort;
 use sendoff_core::time::Timestamp;
 use sendoff_core::{Message, Outbox};
 use sendoff_stores::postgres::PostgresStore;
@@ -41,8 +41,8 @@ pub(crate) async fn ids(store: &PostgresStore) -> Vec<String> {
     ids
 }
 
-/// Sends a delayed message and cancels it, which works once.
-pub(crate) async fn cancels<D, T: Cancel<D>>(transaction: &mut T) {
+/// Sends a delayed message and cancels it, which works once. Then does the same with an abort.
+pub(crate) async fn cancels<D, T: Abort<D>>(transaction: &mut T) {
     let outbox = Outbox::new("test");
     let due_at = Timestamp::from_second(4_000_000_000).unwrap();
     outbox
@@ -51,4 +51,9 @@ pub(crate) async fn cancels<D, T: Cancel<D>>(transaction: &mut T) {
         .unwrap();
     assert!(outbox.cancel(transaction, "later").await.unwrap());
     assert!(!outbox.cancel(transaction, "later").await.unwrap());
+
+    let message = outbox.message("t").id("aborted").due_at(due_at).build().unwrap();
+    outbox.send(transaction, &message).await.unwrap();
+    assert!(outbox.abort(transaction, "aborted").await.unwrap());
+    assert!(!outbox.abort(transaction, "aborted").await.unwrap());
 }

@@ -9,6 +9,7 @@ const SEND_JSON: &str = "SELECT sendoff.send_json('t')";
 const SEND_TEXT: &str = "SELECT sendoff.send_text('t')";
 const READ: &str = "SELECT id FROM sendoff.outbox";
 const CREATE: &str = "SELECT sendoff.barrier_create('b', ARRAY['m'])";
+const CREATE_WITH_HEADERS: &str = "SELECT sendoff.barrier_create_with_headers('b', '{m}', '{}')";
 const ACK: &str = "SELECT sendoff.barrier_ack('made', 'm')";
 const STATUS: &str = "SELECT sendoff.barrier_status('made')";
 const CANCEL: &str = "SELECT sendoff.barrier_cancel('', 'made')";
@@ -44,6 +45,12 @@ const ITEMS: &str = "SELECT value FROM sendoff.item";
 const PUT_ITEM: &str = "INSERT INTO sendoff.item (tenant, key, value, version) VALUES ('t', 'k', '1', 'v') \
                         ON CONFLICT (tenant, key) DO UPDATE SET value = '2'";
 const DELETE_ITEM: &str = "DELETE FROM sendoff.item";
+const ABORT: &str = "SELECT sendoff.outbox_abort('i')";
+const LIST_MESSAGES: &str = "SELECT sendoff.outbox_list_messages(), sendoff.outbox_count_messages(), \
+                                    sendoff.outbox_message_details('i')";
+const LIST_BODIES: &str = "SELECT sendoff.outbox_list_messages(with_bodies => true)";
+const READ_BODY: &str = "SELECT sendoff.outbox_message_details('i', with_bodies => true)";
+const KEEP_RESULT: &str = "SELECT sendoff.delivery_keep_result(1, 1, '7')";
 const LANE: &str = "UPDATE sendoff.lane SET floor = 0";
 
 /// Statements that none of the usual roles may run.
@@ -105,6 +112,9 @@ pub(crate) const RIGHTS: &[Rights] = &[
         role: Role::Writer,
         may: &[SEND, SEND_FUNCTION, SEND_JSON, SEND_TEXT, "SELECT sendoff.cancel('i')"],
         may_not: &[
+            ABORT,
+            LIST_MESSAGES,
+            KEEP_RESULT,
             ITEMS,
             PUT_ITEM,
             DELETE_ITEM,
@@ -118,6 +128,7 @@ pub(crate) const RIGHTS: &[Rights] = &[
             "SELECT last_value FROM sendoff.outbox_seq_seq",
             "SELECT id FROM sendoff.barrier",
             CREATE,
+            CREATE_WITH_HEADERS,
             ACK,
             STATUS,
             CANCEL,
@@ -135,6 +146,18 @@ pub(crate) const RIGHTS: &[Rights] = &[
             "SELECT sendoff.barrier_resolve_one('', 'made', 'm', true, '{}', '', NULL)",
             "SELECT sendoff.barrier_finish(1, 'complete', 'all')",
             "SELECT sendoff.barrier_micros(now())",
+        ],
+    },
+    Rights {
+        role: Role::Canceller,
+        may: &[ABORT],
+        may_not: &[
+            SEND,
+            READ,
+            DELETE,
+            LIST_MESSAGES,
+            "SELECT id FROM sendoff.outbox_abort",
+            "DELETE FROM sendoff.outbox_delivery",
         ],
     },
     Rights {
@@ -156,6 +179,7 @@ pub(crate) const RIGHTS: &[Rights] = &[
             SEND_TEXT,
             READ,
             CREATE,
+            CREATE_WITH_HEADERS,
             CANCEL,
             CLOSE,
             LIST,
@@ -180,6 +204,7 @@ pub(crate) const RIGHTS: &[Rights] = &[
         role: Role::Coordinator,
         may: &[
             CREATE,
+            CREATE_WITH_HEADERS,
             "SELECT sendoff.barrier_create('b', '{m}')",
             ACK,
             CHECKED_ACK,
@@ -192,6 +217,8 @@ pub(crate) const RIGHTS: &[Rights] = &[
             "SELECT incarnation FROM sendoff.barrier",
         ],
         may_not: &[
+            ABORT,
+            LIST_MESSAGES,
             ITEMS,
             PUT_ITEM,
             DELETE_ITEM,
@@ -217,6 +244,8 @@ pub(crate) const RIGHTS: &[Rights] = &[
     Rights {
         role: Role::Consumer,
         may: &[
+            LIST_MESSAGES,
+            KEEP_RESULT,
             ADMIT,
             ADMIT_FUNCTION,
             "DELETE FROM sendoff.inbox",
@@ -226,6 +255,9 @@ pub(crate) const RIGHTS: &[Rights] = &[
             "DELETE FROM sendoff.inbox_quarantine",
         ],
         may_not: &[
+            ABORT,
+            LIST_BODIES,
+            READ_BODY,
             ITEMS,
             PUT_ITEM,
             DELETE_ITEM,
@@ -235,6 +267,7 @@ pub(crate) const RIGHTS: &[Rights] = &[
             SEND_TEXT,
             READ,
             CREATE,
+            CREATE_WITH_HEADERS,
             ACK,
             STATUS,
             CANCEL,
@@ -275,6 +308,7 @@ pub(crate) const RIGHTS: &[Rights] = &[
             "DELETE FROM sendoff.inbox_claim",
         ],
         may_not: &[
+            ABORT,
             ITEMS,
             PUT_ITEM,
             DELETE_ITEM,
@@ -283,6 +317,7 @@ pub(crate) const RIGHTS: &[Rights] = &[
             SEND_JSON,
             SEND_TEXT,
             CREATE,
+            CREATE_WITH_HEADERS,
             CANCEL,
             SET_RETENTION,
             RESEND,
@@ -294,12 +329,15 @@ pub(crate) const RIGHTS: &[Rights] = &[
     Rights {
         role: Role::Host,
         may: &[
+            ABORT,
+            KEEP_RESULT,
             SEND,
             SEND_FUNCTION,
             SEND_JSON,
             SEND_TEXT,
             READ,
             CREATE,
+            CREATE_WITH_HEADERS,
             ACK,
             STATUS,
             CANCEL,
@@ -333,11 +371,16 @@ pub(crate) const RIGHTS: &[Rights] = &[
     Rights {
         role: Role::Operator,
         may: &[
+            ABORT,
+            LIST_MESSAGES,
+            LIST_BODIES,
+            READ_BODY,
             ITEMS,
             READ,
             MARK,
             DELETE,
             CREATE,
+            CREATE_WITH_HEADERS,
             ACK,
             CANCEL,
             LIST,

@@ -27,7 +27,7 @@ impl Granted {
     async fn on(store: &PostgresStore, url: &str) -> Self {
         let mut roles = Roles::none();
         let mut names = Vec::new();
-        for role in Role::ALL {
+        for role in Role::ALL.into_iter().chain([Role::Canceller]) {
             let name = format!("{role:?} \"{:08x}\"", fastrand::u32(..));
             roles = roles.with(role, &name).unwrap();
             names.push((role, name));

@@ -169,6 +169,9 @@ pub struct Update {
     /// The size of its body, which some changes copy.
     #[doc(hidden)]
     pub size: usize,
+    /// The result of a successful handler, unless its transaction has stored that.
+    #[doc(hidden)]
+    pub result: Option<String>,
 }
 
 impl Update {
@@ -189,6 +192,7 @@ impl Update {
             tick_result: None,
             message_seq: row.message_seq,
             size: row.body_bytes.min(1 << 30).try_into().unwrap_or_default(),
+            result: None,
         }
     }
 
@@ -248,7 +252,7 @@ pub enum Change {
     Duplicate,
     /// Delete it.
     Discard,
-    /// Delete it, because its batch is cancelled.
+    /// Delete it, because its message or its batch is cancelled.
     Skip,
     /// Delete it without failing its member, because its subscriber was removed.
     Waive,

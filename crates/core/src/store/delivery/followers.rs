@@ -22,8 +22,8 @@ pub struct Follower {
     pub topic: String,
     /// The size of its headers and body.
     pub size: usize,
-    /// Whether it can stand in for earlier deliveries. It must be unclaimed, never have failed, been requeued
-    /// or been overtaken, and not be in the inbox. Any other delivery may be skipped, or be older than it seems.
+    /// Whether it can stand in for earlier deliveries. It must be unclaimed, never have failed, been requeued,
+    /// overtaken or aborted, and not be in the inbox. Any other delivery may be skipped, or be older than it seems.
     pub is_fresh: bool,
     /// Set if it has a batch's header. It then stands in for others only if that batch does not list it.
     pub member: Option<BatchMember>,

@@ -19,9 +19,9 @@ pub enum HandlingState {
     Waiting,
     /// It is not yet due.
     Delayed,
-    /// An operator discarded it.
+    /// An operator discarded it, or its quarantine expired.
     Discarded,
-    /// Its batch was cancelled.
+    /// It or its batch was cancelled.
     Skipped,
     /// A newer message replaced it.
     Superseded,
@@ -47,6 +47,12 @@ impl HandlingState {
         Self::Handled,
         Self::Unknown,
     ];
+
+    /// The states in which a message can be listed.
+    #[doc(hidden)]
+    pub fn listed() -> impl Iterator<Item = Self> {
+        Self::ALL.iter().copied().filter(|state| *state != Self::Unknown)
+    }
 
     /// Its name in SQL, in JSON and in the clients.
     #[must_use]

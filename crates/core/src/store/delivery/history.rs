@@ -40,9 +40,9 @@ impl EndedDelivery {
     pub const HANDLED: &str = "handled";
     /// The subscriber had handled its source and id before.
     pub const DUPLICATE: &str = "duplicate";
-    /// An operator discarded it.
+    /// An operator discarded it, or its quarantine expired.
     pub const DISCARDED: &str = "discarded";
-    /// Its batch was cancelled.
+    /// It or its batch was cancelled.
     pub const SKIPPED: &str = "skipped";
     /// A newer message or tick replaced it.
     pub const SUPERSEDED: &str = "superseded";

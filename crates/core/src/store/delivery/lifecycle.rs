@@ -15,6 +15,7 @@
 //! The store moves a delivery from *behind* to *ready* to *claimed*, and can take several of those steps
 //! in one write. Every other step is a [`Transition`]. A delivery that returns to a line in which it is
 //! not the first is *behind* again. An operator can also discard, waive or withdraw a delivery that is not running.
+//! A worker skips such a delivery if its message is aborted, and lets a quarantined one expire if its subscriber asks.
 //!
 //! A hung call's delivery stays *claimed* through `TimeOut`, `Quarantine` and `Requeue`, until `Abandon`, `Unblock`
 //! or the call's own result ends the claim.
@@ -39,7 +40,7 @@ pub(crate) enum Transition {
     Complete { overtakes: bool },
     /// Ends the delivery, because the subscriber has handled the message before.
     Duplicate,
-    /// Ends the delivery, because its batch is cancelled.
+    /// Ends the delivery, because its message or its batch is cancelled.
     Skip,
     /// Ends the delivery, because a newer one stands in for it.
     Supersede,
@@ -47,6 +48,8 @@ pub(crate) enum Transition {
     Discard,
     /// Like `Discard`, but leaves the member's outcome to the message's other subscribers.
     Waive,
+    /// Like `Discard`, for a delivery that has been quarantined for long enough.
+    Expire,
 
     /// Counts a failed attempt, and allows the next one after a backoff.
     Retry { failure: Failure, wait: Duration, order: Order },
@@ -155,6 +158,7 @@ impl Transition {
                     | Self::Inherit(_)
                     | Self::FreeKey(_)
                     | Self::Overtake
+                    | Self::Expire
                     | Self::Revive { .. }
             );
         let state = match self {
@@ -196,7 +200,6 @@ impl Transition {
         match self {
             Self::Complete { .. }
             | Self::Duplicate
-            | Self::Skip
             | Self::Retry { .. }
             | Self::Postpone { .. }
             | Self::Throttle { .. }
@@ -216,10 +219,12 @@ impl Transition {
             | Self::Suspect(_) => stage == Stage::Claimed,
             Self::Inherit(_) => matches!(stage, Stage::Queued(_)),
             Self::Supersede | Self::Withdraw | Self::Hasten => stage != Stage::Quarantined,
-            Self::FreeKey(_) | Self::Overtake | Self::Requeue | Self::Revive { .. } => {
-                stage == Stage::Quarantined
-            }
-            Self::Discard | Self::Waive => true,
+            Self::FreeKey(_)
+            | Self::Overtake
+            | Self::Requeue
+            | Self::Revive { .. }
+            | Self::Expire => stage == Stage::Quarantined,
+            Self::Skip | Self::Discard | Self::Waive => true,
         }
     }
 
@@ -236,7 +241,7 @@ impl Transition {
             Self::Duplicate => Change::Duplicate,
             Self::Skip => Change::Skip,
             Self::Supersede => Change::Supersede,
-            Self::Discard => Change::Discard,
+            Self::Discard | Self::Expire => Change::Discard,
             Self::Waive => Change::Waive,
 
             Self::Retry { failure, wait, order } => {

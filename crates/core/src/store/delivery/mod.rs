@@ -5,12 +5,14 @@
 //! deliveries from their *queue* once [`DeliveryRow::run_at`] has passed. A queue has its
 //! subscriber's name, and a suffix if a worker has set its deliveries aside.
 
+mod abort;
 mod activity;
 mod admin;
 mod batch;
 mod blocked_key;
 mod broker_queue;
 mod command;
+mod details;
 mod exchange;
 mod followers;
 mod give_up;
@@ -47,6 +49,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
+#[doc(hidden)]
+pub use abort::{Abort, AbortStore};
 pub use activity::{Attempts, Period, Running, RunningDelivery, WorkerReport};
 pub use admin::{Snapshot, SubscriberAdmin};
 #[doc(hidden)]
@@ -54,6 +58,9 @@ pub use batch::{BatchBarrier, BatchStore, Cancellation, Membership, PendingMembe
 #[doc(hidden)]
 pub use broker_queue::BrokerQueue;
 pub use command::{BatchAction, BatchCommand};
+#[doc(hidden)]
+pub use details::HandlingStore;
+pub use details::{DeliveryDetails, HandlingCounts, HandlingDetails, HandlingFilter, HandlingPage};
 #[doc(hidden)]
 pub use exchange::TickResult;
 pub use exchange::{Change, Claims, Exchange, FanOut, Original, Queues, Release, Update, Want};
@@ -191,6 +198,18 @@ pub trait DeliveryStore: MemberStore + SubscriberAdmin + fmt::Debug + 'static {
     /// Database errors. The default implementation always fails.
     async fn message_status(&self, _source: &str, _id: &str) -> Result<HandlingStatus> {
         Err(Error::invalid("reading a message's status", "this store does not support that"))
+    }
+
+    /// Without this, an application cannot list its messages.
+    #[doc(hidden)]
+    fn handling(&self) -> Option<&dyn HandlingStore> {
+        None
+    }
+
+    /// Without this, a message cannot be aborted.
+    #[doc(hidden)]
+    fn aborts(&self) -> Option<&dyn AbortStore> {
+        None
     }
 
     /// `None` if its subscribers cannot read from a broker.

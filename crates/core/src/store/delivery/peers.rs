@@ -14,6 +14,9 @@ pub struct Peers {
     pub workers: BTreeMap<String, BTreeSet<String>>,
     /// The id, version and target of each live relay. With `None`, the worker asks the outbox for them.
     pub relays: Option<Vec<LiveRelay>>,
+    /// Whether a request to abort a message is pending. Asking here saves an idle worker a query.
+    #[doc(hidden)]
+    pub has_aborts: bool,
     /// Each live worker's report for each of its subscribers with a broker.
     pub(crate) intakes: Vec<(String, IntakeStatus)>,
 }

@@ -14,7 +14,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::message::{Headers, Message, StoredMessage, split_subscriber};
 use crate::schedule::Tick;
 use crate::store::attempt::FailedAttempt;
-use crate::time::Timestamp;
+use crate::time::{Timestamp, between};
 
 /// What last happened to a delivery. A claim does not change it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -161,6 +161,12 @@ pub struct DeliveryRow {
     pub age: Option<Duration>,
     /// In an exchange, whether its batch is cancelled, or one that its batch is nested in.
     pub is_cancelled: bool,
+    /// In an exchange or a heartbeat, whether the application has aborted its message.
+    #[doc(hidden)]
+    pub is_aborted: bool,
+    /// When the message was sent, if that was before [`Self::sent_at`].
+    #[doc(hidden)]
+    pub created_at: Option<Timestamp>,
     /// What it has taken over from the deliveries that it superseded.
     #[doc(hidden)]
     pub inherited: Inherited,
@@ -186,6 +192,10 @@ pub struct DeliveryRow {
     pub(crate) membership: Membership,
     /// In the memory store, whether an operator retried its message or ran it again. It then supersedes no other.
     pub(crate) is_rerun: bool,
+    /// In the memory store, the time of its latest claim.
+    pub(crate) claimed_at: Option<Timestamp>,
+    /// In the memory store, the time of the latest claim that led to a failure.
+    pub(crate) started_at: Option<Timestamp>,
 }
 
 impl DeliveryRow {
@@ -219,6 +229,11 @@ impl DeliveryRow {
     /// The start of the age that alerts use.
     pub(crate) fn waiting_since(&self) -> Timestamp {
         self.inherited.since.unwrap_or(self.sent_at)
+    }
+
+    /// How long it had been quarantined when it was read, by the database's clock.
+    pub(crate) fn quarantined_for(&self) -> Option<Duration> {
+        self.age?.checked_sub(between(self.waiting_since(), self.quarantined_at?))
     }
 
     pub(crate) fn is_tick(&self) -> bool {

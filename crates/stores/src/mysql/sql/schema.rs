@@ -26,6 +26,11 @@ pub(in crate::mysql) const MIGRATIONS: &[&str] = &[
         "\n",
         include_str!("../migrations/0011_batches.sql")
     ),
+    concat!(
+        include_str!("../migrations/0012_deliveries.sql"),
+        "\n",
+        include_str!("../migrations/0012_batches.sql")
+    ),
 ];
 
 pub(in crate::mysql) const VERSION_TABLE: &str =

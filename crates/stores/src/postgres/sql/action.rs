@@ -5,6 +5,8 @@ use crate::postgres::schema_name::SchemaName;
 
 /// Returns one row if it cancelled message $1 of source $2. Every driver reports that count.
 pub(in crate::postgres) const CANCEL: &str = "SELECT 1 WHERE sendoff.cancel($1::text, $2::text)";
+pub(in crate::postgres) const ABORT: &str =
+    "SELECT 1 WHERE sendoff.outbox_abort($1::text, $2::text)";
 
 /// Follows an action's `BEGIN`. The shared lease lock keeps leases from changing, so the server must
 /// end the transaction if its client stalls.

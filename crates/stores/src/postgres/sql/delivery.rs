@@ -26,15 +26,22 @@ pub(in crate::postgres) fn begin_write(schema: &SchemaName, purpose: Purpose) ->
 pub(in crate::postgres) fn after_handler(
     schema: &SchemaName,
     claim: Option<(i64, i64)>,
-    result: Option<[&str; 4]>,
+    member_result: Option<[&str; 4]>,
+    result: Option<&str>,
 ) -> String {
+    let literal =
+        |text: &str| format!("convert_from(decode('{}', 'hex'), 'UTF8')", hex::encode(text));
+
     let mut sql = "CLOSE inbox_handler".to_owned();
     if let Some((seq, token)) = claim {
         sql += &format!("; SELECT sendoff.delivery_check_claim({seq}, {token})");
     }
-    if let Some(result) = result {
-        let values = result
-            .map(|text| format!("convert_from(decode('{}', 'hex'), 'UTF8')", hex::encode(text)));
+    if let Some(((seq, token), result)) = claim.zip(result) {
+        sql +=
+            &format!("; SELECT sendoff.delivery_keep_result({seq}, {token}, {})", literal(result));
+    }
+    if let Some(columns) = member_result {
+        let values = columns.map(literal);
         sql += &format!(
             "; INSERT INTO sendoff.barrier_result VALUES ({}) ON CONFLICT DO NOTHING",
             values.join(", ")

@@ -36,10 +36,11 @@ macro_rules! public_functions {
     };
 }
 
-/// No role gets these. They run only from a trigger, or for the tables' owner.
+/// No role gets these. They run only from a trigger or another function, or for the tables' owner.
 macro_rules! owner_functions {
     () => {
-        "'record_keys', 'skip_recorded_version', 'barrier_guard', 'outbox_lower_floors', 'outbox_wake', 'wake_on_send'"
+        "'record_keys', 'skip_recorded_version', 'barrier_guard', 'outbox_lower_floors', 'outbox_wake', 'wake_on_send', 'outbox_check_listing',
+    'barrier_headers_refusal', 'barrier_create_checked'"
     };
 }
 

@@ -118,6 +118,12 @@ pub(in crate::postgres) const UNGUARDED_WRITERS: &str = "SELECT DISTINCT a.grant
                         WHERE g.tgrelid = c.oid AND g.tgname = 'outbox_barrier_guard' AND g.tgenabled IN ('O', 'A')) \
      ORDER BY 1";
 
+/// Aborts any source's messages, and reads nothing.
+pub(in crate::postgres) const CANCELLER: &str = concat!(
+    "GRANT USAGE ON SCHEMA sendoff TO sendoff_canceller;\n",
+    functions!("sendoff_canceller", "IN", "'outbox_abort'")
+);
+
 /// Emits, and reads nothing.
 pub(in crate::postgres) const EMITTER: &str = concat!(
     "GRANT USAGE ON SCHEMA sendoff TO sendoff_emitter;\n",
@@ -151,7 +157,8 @@ GRANT SELECT (tenant, id, gone, incarnation, epoch, probe) ON sendoff.barrier TO
             "
     'barrier_create', 'barrier_insert', 'barrier_change', 'barrier_grow', 'barrier_seal',
     'barrier_cancel', 'barrier_reopen', 'barrier_results', 'barrier_state', 'barrier_list',
-    'barrier_page', 'barrier_late', 'barrier_reasons', 'barrier_abort', 'barrier_answered_by',",
+    'barrier_page', 'barrier_late', 'barrier_reasons', 'barrier_abort', 'barrier_answered_by',
+    'barrier_create_with_headers',",
             acking!()
         )
     )
@@ -166,7 +173,8 @@ GRANT INSERT ON sendoff.barrier_result TO sendoff_consumer;
 GRANT SELECT, INSERT, UPDATE, DELETE ON sendoff.inbox_claim, sendoff.inbox_quarantine
     TO sendoff_consumer;
 GRANT EXECUTE ON FUNCTION sendoff.inbox_admit, sendoff.inbox_prune, sendoff.delivery_begin, sendoff.delivery_check_claim,
-    sendoff.outbox_message_status TO sendoff_consumer;
+    sendoff.delivery_keep_result, sendoff.outbox_message_status, sendoff.outbox_message_details,
+    sendoff.outbox_list_messages, sendoff.outbox_count_messages TO sendoff_consumer;
 ";
 
 /// Grants SELECT on every table and sequence except tenants' items.
@@ -201,7 +209,7 @@ GRANT UPDATE ON sendoff.lane, sendoff.total TO ",
             $role,
             ";
 GRANT DELETE ON sendoff.outbox, sendoff.message_key, sendoff.resent, sendoff.inbox,
-    sendoff.inbox_claim, sendoff.outbox_floor,
+    sendoff.inbox_claim, sendoff.outbox_floor, sendoff.outbox_result, sendoff.outbox_abort,
     sendoff.outbox_fanned_out, sendoff.outbox_worker, sendoff.outbox_outcome, sendoff.outbox_activity TO ",
             $role,
             ";
@@ -233,7 +241,7 @@ pub(in crate::postgres) const RELAY: &str = concat!(
         "sendoff_relay",
         except "'send', 'send_json', 'send_text', 'cancel', 'emit', 'emit_bytes', 'resend',
     'barrier_create', 'barrier_insert', 'barrier_grow', 'barrier_seal', 'barrier_cancel', 'barrier_reopen',
-    'barrier_abort', 'barrier_answered_by', 'outbox_forget_subscriber'"
+    'barrier_abort', 'barrier_answered_by', 'barrier_create_with_headers', 'outbox_forget_subscriber', 'outbox_abort'"
     )
 );
 
@@ -243,7 +251,7 @@ macro_rules! delivering {
         concat!(
             "GRANT INSERT, DELETE, UPDATE (line, run_at, ready_at, claim, attempts, disconnects, suspicion, quarantined_at,
     queue, state, worker, quarantine_reason, failures, stack, error_detail,
-    inherited_failures, inherited_since, overtaken) ON sendoff.outbox_delivery TO ",
+    inherited_failures, inherited_since, overtaken, claimed_at, started_at) ON sendoff.outbox_delivery TO ",
             $role,
             ";\nGRANT INSERT, UPDATE, DELETE ON sendoff.outbox_schedule TO ",
             $role,
@@ -263,6 +271,7 @@ pub(in crate::postgres) const HOST: &str = concat!(
 GRANT INSERT (id, source, topic, key, headers, body, due_at) ON sendoff.outbox TO sendoff_host;
 GRANT INSERT ON sendoff.inbox, sendoff.barrier_result, sendoff.outbox_floor TO sendoff_host;
 GRANT INSERT, UPDATE ON sendoff.outbox_worker, sendoff.outbox_activity TO sendoff_host;
+GRANT UPDATE (settled_at) ON sendoff.outbox_abort TO sendoff_host;
 GRANT SELECT, INSERT, UPDATE, DELETE ON sendoff.item TO sendoff_host;
 ",
     functions!("sendoff_host", except "'emit', 'emit_bytes', 'resend'")

@@ -158,7 +158,10 @@ fn outage(error: &(dyn StdError + 'static)) -> Option<ErrorKind> {
 }
 
 fn after_handler(schema: &SchemaName, claim: Option<&DeliveryClaim>) -> String {
-    let result = claim.and_then(DeliveryClaim::take_result);
+    let member_result = claim.and_then(DeliveryClaim::take_result);
+    let member_columns = member_result.as_ref().map(|result| result.columns());
+    let result = claim.and_then(DeliveryClaim::take_delivery_result);
+
     let claim = claim.map(|claim| (claim.seq, claim.token));
-    sql::delivery::after_handler(schema, claim, result.as_ref().map(|result| result.columns()))
+    sql::delivery::after_handler(schema, claim, member_columns, result.as_deref())
 }

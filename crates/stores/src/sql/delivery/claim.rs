@@ -31,7 +31,8 @@ pub(super) fn want(dialect: Dialect, exchange: &Exchange, want: &Want) -> Result
                   WHERE bytes < {share} AND stops = 0 AND (size < {share} OR {has_room})",
                 candidates(sql),
             );
-            sql.update(&seqs, &format!("claim = {claim}, worker = {worker}, ready_at = NULL"))
+            let now = sql.now();
+            sql.update(&seqs, &format!("claim = {claim}, worker = {worker}, claimed_at = {now}, ready_at = NULL"))
         })
     };
     match want {
@@ -87,7 +88,7 @@ pub(super) fn successors(sql: &Sql, exchange: &Exchange) -> String {
     let (claim, worker) = (sql.integer(exchange.claim), sql.text(exchange.worker.as_str()));
     sql.update(
         &idle_heads(sql, &exchange.successors),
-        &format!("claim = {if_fits} {claim} END, worker = {if_fits} {worker} END, ready_at = {if_fits} NULL ELSE {at} END, run_at = {at}"),
+        &format!("claim = {if_fits} {claim} END, worker = {if_fits} {worker} END, claimed_at = {}, ready_at = {if_fits} NULL ELSE {at} END, run_at = {at}", sql.now()),
     )
 }
 

@@ -246,6 +246,16 @@ impl Sql {
         if self.dialect == Dialect::Postgres { "::integer" } else { "" }
     }
 
+    /// Converts text or a sum.
+    pub(super) fn to_integer(&self, value: &str) -> String {
+        let kind = match self.dialect {
+            Dialect::Postgres => "bigint",
+            Dialect::MySql => "SIGNED",
+            Dialect::Sqlite => "INTEGER",
+        };
+        format!("CAST({value} AS {kind})")
+    }
+
     /// The words between an upsert's `INSERT` and its assignments.
     pub(super) fn on_conflict(&self, key: &str) -> String {
         match self.dialect {
@@ -341,6 +351,18 @@ impl Sql {
             }
             Dialect::MySql => format!("STRAIGHT_JOIN {table} ON {on}"),
             Dialect::Sqlite => format!("CROSS JOIN {table} ON {on}"),
+        }
+    }
+
+    /// Like [`Self::join`], but keeps the rows that have no match.
+    pub(super) fn left_join(&self, table: &str, alias: &str, on: &str) -> String {
+        match self.dialect {
+            Dialect::Postgres => {
+                format!(
+                    "LEFT JOIN LATERAL (SELECT * FROM {table} WHERE {on} OFFSET 0) AS {alias} ON true"
+                )
+            }
+            Dialect::MySql | Dialect::Sqlite => format!("LEFT JOIN {table} ON {on}"),
         }
     }
 

@@ -8,8 +8,8 @@ use sendoff_core::{ErrorKind, Result};
 
 use super::dialect::{Dialect, Statement};
 use super::{
-    Deliveries, Purpose, claim, floor, locked, overtaken, queues, read, report, row, schedule,
-    write, write_limit,
+    Deliveries, Purpose, application, claim, floor, locked, overtaken, queues, read, report, row,
+    schedule, write, write_limit,
 };
 
 /// Who stores the updates.
@@ -148,6 +148,9 @@ fn add_updates(
             (update.change.outcome(), update.change.outcome().and(update.state))
         });
     }
+    statements.extend(exchange.updates.iter().filter_map(|update| {
+        Some(application::keep_result(dialect, update.seq, update.claim?, update.result.as_ref()?))
+    }));
     statements.extend(report::failures(dialect, &exchange.updates));
     statements
         .extend(exchange.updates.iter().filter_map(|update| schedule::record(dialect, update)));

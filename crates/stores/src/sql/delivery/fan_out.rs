@@ -230,7 +230,10 @@ fn insert(sql: &Sql, rows: &[NewRow<'_>], exchange: &Exchange) -> String {
     // even an empty one, it supersedes none of them.
     let failures = "CASE WHEN o.retry_at IS NOT NULL THEN '[]' END";
     let sent_at = sql.time(SENT_AT);
-    let start = format!("{start}, {failures}, {}", overtaken::of_new(sql, &sent_at));
+    let created_at =
+        format!("CASE WHEN o.due_at > o.created_at THEN {} END", sql.time("o.created_at"));
+    let overtaken = overtaken::of_new(sql, &sent_at);
+    let start = format!("{start}, {}, {failures}, {overtaken}, {created_at}", sql.now());
 
     let copy = copy(sql, "v.subscriber", "v.line", &start, &sent_at, &names.join(", "));
     format!("{copy} FROM {table} {} ORDER BY v.n", unseen(sql))
@@ -249,7 +252,8 @@ fn size(sql: &Sql) -> String {
 }
 
 /// An `INSERT` up to its `FROM`, which makes a delivery of each message `o`. `start` has the values of
-/// `ready_at`, `claim`, `worker`, `failures` and `overtaken`. `names` has the source, topic and key.
+/// `ready_at`, `claim`, `worker`, `claimed_at`, `failures`, `overtaken` and `created_at`.
+/// `names` has the source, topic and key.
 fn copy(
     sql: &Sql,
     subscriber: &str,
@@ -259,8 +263,8 @@ fn copy(
     names: &str,
 ) -> String {
     format!(
-        "INSERT INTO sendoff_outbox_delivery (subscriber, queue, line, run_at, ready_at, claim, worker, failures, overtaken, message_seq, sent_at,
-                id, source, topic, `key`, size, headers, body)
+        "INSERT INTO sendoff_outbox_delivery (subscriber, queue, line, run_at, ready_at, claim, worker, claimed_at, failures, overtaken, created_at,
+                message_seq, sent_at, id, source, topic, `key`, size, headers, body)
          SELECT {subscriber}, {subscriber}, {line}, {}, {start}, o.seq, {sent_at}, o.id, {names}, {}, {}, {}",
         sql.now(), size(sql), headers(sql), body(sql),
     )
@@ -301,8 +305,10 @@ pub(super) fn redeliver(
     let insert = |sql: &Sql| {
         let (name, line) = (sql.text(subscriber), sql.integer(line));
         // With a list of failures, even an empty one, the old message supersedes no newer one.
-        let start =
-            format!("CASE WHEN {line} IS NULL THEN {} END, NULL, NULL, '[]', NULL", sql.now());
+        let start = format!(
+            "CASE WHEN {line} IS NULL THEN {} END, NULL, NULL, NULL, '[]', NULL, NULL",
+            sql.now()
+        );
 
         // A member succeeds with the last of the deliveries that share this time.
         let is_sibling = format!(

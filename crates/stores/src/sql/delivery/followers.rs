@@ -2,6 +2,7 @@
 
 use sendoff_core::store::delivery::{BatchMember, Follower, Followers};
 
+use super::application::record;
 use super::dialect::Sql;
 use super::read::{MAY_BE_MEMBER, in_inbox, integer, number, text};
 use crate::sql::value::Fields;
@@ -16,10 +17,11 @@ pub(super) fn query(sql: &Sql, line: i64, after: i64, rows_max: usize) -> String
 
     format!(
         "SELECT f.seq, f.topic, f.size,
-                CASE WHEN coalesce(f.claim, f.quarantined_at, nullif(f.overtaken, 0), {}) IS NULL AND f.failures IS NULL AND ({is_short} OR NOT ({may_be_member})) THEN 1 END,
+                CASE WHEN coalesce(f.claim, f.quarantined_at, nullif(f.overtaken, 0), {}, {}) IS NULL AND f.failures IS NULL AND ({is_short} OR NOT ({may_be_member})) THEN 1 END,
                 {}, f.source, f.id, CASE WHEN {is_short} AND {may_be_member} THEN f.headers END
            FROM {} LIMIT {}",
         in_inbox("f"),
+        record::aborted_at("f", "f.sent_at"),
         sql.last_in_line("l.seq", &line),
         sql.in_order("line", &line, &sql.integer(after), ""),
         sql.count(rows_max),

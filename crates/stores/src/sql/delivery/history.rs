@@ -39,7 +39,7 @@ pub(super) fn end(
     if dialect == Dialect::Postgres {
         return vec![dialect.statement(|sql| {
             format!(
-                "WITH ended AS (DELETE FROM {} RETURNING seq, give_up, {COPIED}), recorded AS ({}) SELECT FROM ended",
+                "WITH ended AS (DELETE FROM {} RETURNING seq, give_up, created_at, claimed_at, started_at, {COPIED}), recorded AS ({}) SELECT FROM ended",
                 rows(sql),
                 record(sql, outcome, "ended d WHERE true"),
             )
@@ -52,20 +52,31 @@ pub(super) fn end(
     ]
 }
 
-fn record(sql: &Sql, outcome: &str, rows: &str) -> String {
-    let seq = match sql.dialect {
+/// The seq of a statement's new outcome, which is its `nth`, counted from 1.
+pub(super) fn next_seq(sql: &Sql, nth: &str) -> String {
+    match sql.dialect {
         // Logical replication would leave a sequence behind its rows. Writers take turns, so none is needed.
         // The condition is always true. Without it, the planner could read the seqs from any index, and sort them.
         Dialect::Postgres => format!(
-            "coalesce((SELECT seq FROM {TABLE} WHERE attempts >= 0 ORDER BY seq DESC LIMIT 1), 0) + row_number() OVER (ORDER BY d.seq)"
+            "coalesce((SELECT seq FROM {TABLE} WHERE attempts >= 0 ORDER BY seq DESC LIMIT 1), 0) + {nth}"
         ),
         Dialect::MySql | Dialect::Sqlite => "NULL".to_owned(),
-    };
+    }
+}
+
+fn record(sql: &Sql, outcome: &str, rows: &str) -> String {
+    let seq = next_seq(sql, "row_number() OVER (ORDER BY d.seq)");
+    let outcome = sql.text(outcome);
+    // Any other outcome comes without a call of the handler.
+    let started_at = format!(
+        "CASE WHEN {outcome} = '{}' THEN d.claimed_at ELSE d.started_at END",
+        EndedDelivery::HANDLED
+    );
+
     format!(
-        "INSERT INTO {TABLE} (seq, ended_at, outcome, {COPIED})
-         SELECT {seq}, {}, {}, {COPIED} FROM {rows} AND d.give_up IS NULL AND {} > 0",
+        "INSERT INTO {TABLE} (seq, ended_at, outcome, created_at, started_at, {COPIED})
+         SELECT {seq}, {}, {outcome}, d.created_at, {started_at}, {COPIED} FROM {rows} AND d.give_up IS NULL AND {} > 0",
         sql.now(),
-        sql.text(outcome),
         retention(),
     )
 }

@@ -1,7 +1,9 @@
 //! The [`DeliveryStore`] of all three databases. Each only supplies a [`Database`].
 
+mod aborts;
 mod activity;
 mod admin;
+pub(crate) mod application;
 mod batch;
 mod claim;
 mod counts;
@@ -16,7 +18,6 @@ mod intake;
 mod location;
 mod locked;
 mod member;
-mod message_status;
 mod overtaken;
 mod queues;
 mod read;
@@ -38,9 +39,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use sendoff_core::barrier::members::{ClaimCheck, Lifetimes};
 use sendoff_core::store::delivery::{
-    BatchStore, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore,
-    Exchange, Followers, HandlingStatus, IntakeStore, LocationQuery, Original, Peers, Queues,
-    ScheduleStore, Subscribers, Update, WorkerReport,
+    AbortStore, BatchStore, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState,
+    DeliveryStore, Exchange, Followers, HandlingStatus, HandlingStore, IntakeStore, LocationQuery,
+    Original, Peers, Queues, ScheduleStore, Subscribers, Update, WorkerReport,
 };
 use sendoff_core::{Error, ErrorKind, Result};
 
@@ -249,8 +250,8 @@ impl DeliveryStore for Deliveries {
 
     async fn message_status(&self, source: &str, id: &str) -> Result<HandlingStatus> {
         let rows =
-            self.query(Purpose::Inspect, |sql| message_status::call(sql, source, id)).await?;
-        Ok(message_status::to_status(rows))
+            self.query(Purpose::Inspect, |sql| application::status::call(sql, source, id)).await?;
+        Ok(application::status::to_status(rows))
     }
 
     fn location_query(&self) -> Option<LocationQuery> {
@@ -265,6 +266,14 @@ impl DeliveryStore for Deliveries {
 
     async fn news(&self) {
         self.database.woken().await;
+    }
+
+    fn handling(&self) -> Option<&dyn HandlingStore> {
+        Some(self)
+    }
+
+    fn aborts(&self) -> Option<&dyn AbortStore> {
+        Some(self)
     }
 
     fn batches(&self) -> Option<&dyn BatchStore> {

@@ -7,6 +7,7 @@ use sendoff_core::store::delivery::{
 };
 use sendoff_core::time::Timestamp;
 
+use super::application::record;
 use super::dialect::{Dialect, Param, Sql};
 use super::{floor, row};
 use crate::sql::value::Fields;
@@ -103,6 +104,11 @@ pub(super) fn in_inbox(delivery: &str) -> String {
     )
 }
 
+/// Null unless the message of the delivery `d` was aborted. Its give-up delivery runs regardless.
+pub(super) fn is_aborted() -> String {
+    format!("CASE WHEN d.give_up IS NULL THEN {} END", record::aborted_at("d", "d.sent_at"))
+}
+
 pub(super) fn claimed(sql: &Sql, claim: i64) -> String {
     // The inbox's record is another message's if it is older than this one, or if a delivery ended with it.
     let is_repeat = format!(
@@ -124,6 +130,7 @@ pub(super) fn claimed(sql: &Sql, claim: i64) -> String {
         ("body", "d.body"),
         ("worker", "d.worker"),
         ("behind", &behind),
+        ("is_aborted", &is_aborted()),
         ("is_repeat", &is_repeat),
         ("now", sql.now()),
     ]);
@@ -139,7 +146,8 @@ pub(super) fn own_or_orphaned(sql: &Sql, worker: &str) -> String {
         (live_worker(sql, "d"), sql.deliveries("d", "claim"), sql.text(worker));
     // Any value shows that the inbox has the message. Only the worker of a timed-out claim needs to know.
     let is_repeat = format!("CASE WHEN d.claim < 0 THEN {} - 1 END", in_inbox("d"));
-    let columns = row::select(&[("worker", &live), ("is_repeat", &is_repeat)]);
+    let columns =
+        row::select(&[("worker", &live), ("is_aborted", &is_aborted()), ("is_repeat", &is_repeat)]);
     format!(
         "SELECT {columns} FROM {table} WHERE d.claim IS NOT NULL AND coalesce({live}, {worker}) = {worker}"
     )

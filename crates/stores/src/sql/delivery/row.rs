@@ -11,7 +11,7 @@ use sendoff_core::time::Timestamp;
 use crate::sql::value::{Fields, Value};
 
 /// Each column's name, and its expression on the delivery `d`. A query can supply those that are null here.
-const COLUMNS: [(&str, &str); 37] = [
+const COLUMNS: [(&str, &str); 39] = [
     ("seq", "d.seq"),
     ("subscriber", "d.subscriber"),
     ("queue", "d.queue"),
@@ -33,6 +33,7 @@ const COLUMNS: [(&str, &str); 37] = [
     ("stack", "d.stack"),
     ("give_up", "d.give_up"),
     ("sent_at", "d.sent_at"),
+    ("created_at", "d.created_at"),
     ("id", "d.id"),
     ("source", "d.source"),
     ("topic", "d.topic"),
@@ -47,6 +48,7 @@ const COLUMNS: [(&str, &str); 37] = [
     ("error_detail", "NULL"),
     ("worker", "NULL"),
     ("behind", "NULL"),
+    ("is_aborted", "NULL"),
     ("is_repeat", "NULL"),
     ("head_seq", "NULL"),
     ("head_id", "NULL"),
@@ -111,6 +113,7 @@ pub(super) fn decode(fields: Fields) -> DeliveryRow {
         from.optional("give_up", |value| serde_json::from_slice(&value.into_bytes()?).ok());
 
     row.sent_at = from.required("sent_at", time);
+    row.created_at = from.optional("created_at", time);
     row.names.id = from.required("id", text);
     row.names.source = from.required("source", text);
     row.names.topic = from.required("topic", text);
@@ -126,6 +129,7 @@ pub(super) fn decode(fields: Fields) -> DeliveryRow {
 
     row.worker = from.optional("worker", text);
     row.behind = from.optional("behind", number).unwrap_or(0);
+    row.is_aborted = from.optional("is_aborted", number::<i64>).is_some();
     if let Some(is_repeat) = from.optional("is_repeat", number::<u8>) {
         row.is_applied = true;
         row.is_repeat = is_repeat == 1;

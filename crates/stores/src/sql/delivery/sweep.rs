@@ -7,7 +7,7 @@ use sendoff_core::Result;
 
 use super::dialect::{Dialect, Param, Sql};
 use super::read::{self, integer, number};
-use super::{Deliveries, Purpose, activity, claim, fan_out, floor, history};
+use super::{Deliveries, Purpose, aborts, activity, claim, fan_out, floor, history};
 use crate::sweep::Sweep;
 
 /// The sweep shares its connection with new messages, so each of its statements must be short.
@@ -19,6 +19,8 @@ impl Deliveries {
     pub(crate) async fn sweep(&self, sweep: &mut Sweep, rows_max: u32) -> Result<()> {
         // Outcomes outlast the last subscriber.
         sweep.record("outcomes", self.expire_outcomes(rows_max).await)?;
+        sweep.record("results", self.expire_results(rows_max).await)?;
+        sweep.record("aborts", self.expire_aborts(rows_max).await)?;
         sweep.record("fanned_out", self.forget_marks(rows_max).await)?;
         if self.dialect == Dialect::Postgres {
             sweep.record("floors", self.expire_floors(rows_max).await)?;
@@ -73,6 +75,46 @@ impl Deliveries {
         Ok(deleted)
     }
 
+    async fn expire_results(&self, rows_max: u32) -> Result<u64> {
+        let mut deleted = 0;
+        for _ in 0..rows_max.div_ceil(PAGE) {
+            let rows =
+                self.query(Purpose::Work, |sql| expired_results(sql, PAGE.min(rows_max))).await?;
+            if rows.is_empty() {
+                break;
+            }
+
+            let seqs = Param::integers(rows.into_iter().map(|mut row| integer(&mut row)));
+            let delete = self.dialect.statement(|sql| {
+                format!("DELETE FROM sendoff_outbox_result WHERE seq {}", sql.is_in(seqs))
+            });
+            deleted += self.write(Purpose::Chore, vec![delete]).await?[0];
+        }
+        Ok(deleted)
+    }
+
+    async fn expire_aborts(&self, rows_max: u32) -> Result<u64> {
+        let mut deleted = 0;
+        for _ in 0..rows_max.div_ceil(PAGE) {
+            let rows =
+                self.query(Purpose::Work, |sql| expired_aborts(sql, PAGE.min(rows_max))).await?;
+            if rows.is_empty() {
+                break;
+            }
+
+            let ids = Param::Texts(rows.into_iter().map(|mut row| read::text(&mut row)).collect());
+            let delete = self.dialect.statement(|sql| {
+                format!(
+                    "DELETE FROM sendoff_outbox_abort WHERE id {} AND settled_at + 0 BETWEEN 1 AND {}",
+                    sql.is_in(ids),
+                    horizon(sql)
+                )
+            });
+            deleted += self.write(Purpose::Chore, vec![delete]).await?[0];
+        }
+        Ok(deleted)
+    }
+
     /// Deletes the marks of messages that have left the outbox.
     async fn forget_marks(&self, rows_max: u32) -> Result<u64> {
         let (page, mut deleted) = (PAGE.min(rows_max), 0);
@@ -96,6 +138,37 @@ impl Deliveries {
         }
         Ok(deleted)
     }
+}
+
+/// The time up to which outcomes have expired.
+fn horizon(sql: &Sql) -> String {
+    format!("{} - {}", sql.now(), history::retention())
+}
+
+/// Returns those of the oldest results that have neither an outcome nor a delivery that will get one.
+fn expired_results(sql: &Sql, rows_max: u32) -> String {
+    format!(
+        "SELECT r.seq FROM (SELECT r.seq, r.id, r.source, r.subscriber, r.sent_at, r.kept_at FROM {} ORDER BY r.kept_at LIMIT {}) r
+          WHERE CASE WHEN r.kept_at <= {} THEN coalesce(
+                    (SELECT 1 FROM {} WHERE d.seq = r.seq),
+                    (SELECT 1 FROM {} AND e.source = r.source AND coalesce(e.subscriber, '') = r.subscriber AND e.sent_at = r.sent_at LIMIT 1),
+                    0) END = 0",
+        sql.indexed("sendoff_outbox_result", "r", "kept_at"),
+        sql.count(rows_max),
+        horizon(sql),
+        sql.deliveries("d", "seq"),
+        sql.outcomes_of("r.id"),
+    )
+}
+
+fn expired_aborts(sql: &Sql, rows_max: u32) -> String {
+    format!(
+        "SELECT t.id FROM (SELECT t.id, t.settled_at FROM {} WHERE t.settled_at > 0 ORDER BY t.settled_at LIMIT {}) t
+          WHERE t.settled_at <= {}",
+        aborts::by_settled_at(sql),
+        sql.count(rows_max),
+        horizon(sql),
+    )
 }
 
 /// Returns the seq of each mark, and the same seq again if its message is still in the outbox.

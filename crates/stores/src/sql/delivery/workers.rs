@@ -215,8 +215,10 @@ fn make_due(sql: &Sql, seqs: Vec<i64>) -> String {
 pub(super) fn peers(sql: &Sql) -> String {
     format!(
         "SELECT 'worker', id, running, NULL FROM sendoff_outbox_worker WHERE abs({now} - seen_at) < lease_us
-         UNION ALL SELECT 'relay', id, target, version FROM sendoff_relay WHERE {} > {now}",
+         UNION ALL SELECT 'relay', id, target, version FROM sendoff_relay WHERE {} > {now}
+         UNION ALL SELECT 'abort', '', NULL, NULL FROM ({}) a",
         sql.time("lease_until"),
+        super::aborts::first_pending(sql),
         now = sql.now(),
     )
 }
@@ -234,6 +236,8 @@ pub(super) fn to_peers(rows: Vec<Fields>) -> Peers {
                 .into_iter()
                 .map(|(name, entry)| (name, serde_json::from_value(entry).unwrap_or_default()));
             peers.add_worker(id, report.collect());
+        } else if kind == "abort" {
+            peers.has_aborts = true;
         } else {
             let mut relay = LiveRelay::new(id, 0);
             (relay.target, relay.version) = (row.lossy_text(), row.lossy_text());

@@ -139,8 +139,8 @@ fn give_up(sql: &Sql, why: &GiveUp, rows: &str) -> String {
     };
     format!(
         "INSERT INTO sendoff_outbox_delivery
-             (subscriber, queue, run_at, ready_at, sent_at, give_up, message_seq, id, source, topic, `key`, size, headers, body)
-         SELECT {name}, {name}, {now}, {now}, {now}, {}, message_seq, id, source, topic, `key`, size, headers, body
+             (subscriber, queue, run_at, ready_at, sent_at, created_at, give_up, message_seq, id, source, topic, `key`, size, headers, body)
+         SELECT {name}, {name}, {now}, {now}, {now}, coalesce(created_at, sent_at), {}, message_seq, id, source, topic, `key`, size, headers, body
            FROM {rows} AND (SELECT 1 FROM sendoff_outbox_subscriber s WHERE s.name = d.subscriber AND s.topic = {}) = 1",
         sql.text(serde_json::json!(why).to_string().as_str()),
         sql.text(GiveUp::TOPIC),
@@ -150,7 +150,7 @@ fn give_up(sql: &Sql, why: &GiveUp, rows: &str) -> String {
 /// Copies the `rows` to the end of a line. A copy counts as having failed, so it supersedes no newer message.
 fn rejoin(sql: &Sql, line: i64, rows: &str) -> String {
     const KEPT: &str = "subscriber, queue, state, run_at, sent_at, attempts, disconnects, suspicion, stack, error_detail,
-        overtaken, message_seq, id, source, topic, `key`, size, headers, body";
+        overtaken, created_at, started_at, message_seq, id, source, topic, `key`, size, headers, body";
     format!(
         "INSERT INTO sendoff_outbox_delivery (line, first_seq, failures, {KEPT})
          SELECT {}, coalesce(first_seq, seq), coalesce(failures, '[]'), {KEPT} FROM {rows} ORDER BY d.seq",
@@ -184,6 +184,13 @@ pub(super) fn release(sql: &Sql, change: &Release) -> String {
         change.line.map_or_else(|| "line".to_owned(), |line| sql.integer(line)),
     );
 
+    // It comes first, because on MySQL a later assignment would see the claim as ended.
+    if change.failures.is_some() {
+        assignments.insert_str(
+            0,
+            "started_at = CASE WHEN claim IS NULL THEN started_at ELSE claimed_at END, ",
+        );
+    }
     if let Some(inherited) = change.inherited {
         let failures = sql.count(inherited.failures);
         let since = sql.integer(inherited.since.map(|since| since.as_microsecond()));

@@ -103,6 +103,9 @@ pub(super) fn of_update(update: &Update) -> usize {
     let mut weight = if update.change.outcome().is_some() { DELETED_ROW } else { ROW };
     weight += update.size / STORED_BYTES_PER_COPIED;
 
+    if let Some(result) = &update.result {
+        weight += of_copy(result.len());
+    }
     if update.change.rejoins().is_some() {
         weight += of_copy(update.size);
     }

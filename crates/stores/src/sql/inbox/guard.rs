@@ -4,9 +4,11 @@
 //! handler runs, and the transaction keeps its lock on the real one.
 
 use sendoff_core::Message;
-use sendoff_core::consumer::{HandlerError, StepError};
+use sendoff_core::consumer::{DeliveryClaim, HandlerError, StepError};
 use sendoff_core::inbox::ConsumerName;
 use uuid::Uuid;
+
+use crate::sql::delivery::{Dialect, Statement, application};
 
 pub(crate) const RENAME: &str =
     "UPDATE sendoff_inbox SET consumer = ? WHERE consumer = ? AND source = ? AND id = ?";
@@ -16,6 +18,15 @@ pub(crate) const CHECK_CLAIM: &str =
     "SELECT 1 FROM sendoff_outbox_delivery WHERE seq = ? AND claim + 0 = ?";
 
 pub(crate) const KEEP_RESULT: &str = "REPLACE INTO sendoff_barrier_result VALUES (?, ?, ?, ?)";
+
+/// The statement that keeps the result that the handler has set for its delivery, if any.
+pub(crate) fn keep_delivery_result(
+    dialect: Dialect,
+    claim: Option<&DeliveryClaim>,
+) -> Option<Statement> {
+    let claim = claim?;
+    Some(application::keep_result(dialect, claim.seq, claim.token, &claim.take_delivery_result()?))
+}
 
 pub(crate) struct Guard<'a> {
     running: String,

@@ -1,7 +1,7 @@
 //! Columns that schema versions add to existing tables.
 
 /// The version, an existence check and the `ALTER TABLE`. They run before that version's migration.
-pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 22] = [
+pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 28] = [
     (
         3,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox') WHERE name = 'holds')",
@@ -112,5 +112,35 @@ pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 22] = [
         11,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_outcome') WHERE name = 'message_seq')",
         "ALTER TABLE sendoff_outbox_outcome ADD COLUMN message_seq INTEGER",
+    ),
+    (
+        12,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_barrier') WHERE name = 'continuation_headers')",
+        "ALTER TABLE sendoff_barrier ADD COLUMN continuation_headers TEXT",
+    ),
+    (
+        12,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_delivery') WHERE name = 'created_at')",
+        "ALTER TABLE sendoff_outbox_delivery ADD COLUMN created_at INTEGER",
+    ),
+    (
+        12,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_delivery') WHERE name = 'claimed_at')",
+        "ALTER TABLE sendoff_outbox_delivery ADD COLUMN claimed_at INTEGER",
+    ),
+    (
+        12,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_delivery') WHERE name = 'started_at')",
+        "ALTER TABLE sendoff_outbox_delivery ADD COLUMN started_at INTEGER",
+    ),
+    (
+        12,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_outcome') WHERE name = 'created_at')",
+        "ALTER TABLE sendoff_outbox_outcome ADD COLUMN created_at INTEGER",
+    ),
+    (
+        12,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_outcome') WHERE name = 'started_at')",
+        "ALTER TABLE sendoff_outbox_outcome ADD COLUMN started_at INTEGER",
     ),
 ];

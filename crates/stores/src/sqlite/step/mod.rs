@@ -32,8 +32,13 @@ use sendoff_core::worker::in_context;
 use sendoff_core::{Error, ErrorKind, Message};
 
 use super::error::kind_of;
-use crate::sql::inbox::guard::{CHECK_CLAIM, Guard, KEEP_RESULT, RENAME, claim_lost, rolled_back};
+use crate::sql::delivery::Dialect;
+use crate::sql::inbox::guard::{
+    CHECK_CLAIM, Guard, KEEP_RESULT, RENAME, claim_lost, keep_delivery_result, rolled_back,
+};
 use crate::sql::step::Transact;
+use crate::sqlite::delivery::values;
+use crate::sqlite::value;
 
 #[cfg(feature = "sqlx-0_9-sqlite")]
 pub use with_sqlx::steps_by_sqlx;
@@ -160,6 +165,9 @@ where
         };
         if !claim.map_or(Ok(true), is_held).map_err(failed)? {
             return Err(claim_lost());
+        }
+        if let Some(keep) = keep_delivery_result(Dialect::Sqlite, claim) {
+            value::execute(&transaction, &keep.text, values(&keep)).map_err(failed)?;
         }
         if let Some(result) = claim.and_then(DeliveryClaim::take_result) {
             transaction.execute(KEEP_RESULT, result.columns()).map_err(failed)?;

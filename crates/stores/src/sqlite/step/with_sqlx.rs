@@ -11,8 +11,12 @@ use sendoff_core::{Error, ErrorKind, Message};
 use sqlx::{Executor, Sqlite, SqliteConnection, SqlitePool, Transaction};
 
 use super::{OPERATION, REOPEN};
-use crate::sql::inbox::guard::{CHECK_CLAIM, Guard, KEEP_RESULT, RENAME, claim_lost, rolled_back};
+use crate::sql::delivery::Dialect;
+use crate::sql::inbox::guard::{
+    CHECK_CLAIM, Guard, KEEP_RESULT, RENAME, claim_lost, keep_delivery_result, rolled_back,
+};
 use crate::sql::step::Transact;
+use crate::sqlite::delivery::sqlx_query;
 
 /// Takes the write lock up front, since every step writes.
 const BEGIN: &str = "BEGIN IMMEDIATE";
@@ -104,6 +108,9 @@ where
                 .await
                 .map_err(failed)?
                 .ok_or_else(claim_lost)?;
+        }
+        if let Some(keep) = keep_delivery_result(Dialect::Sqlite, claim) {
+            sqlx_query(keep).execute(&mut *transaction).await.map_err(failed)?;
         }
         if let Some(result) = claim.and_then(DeliveryClaim::take_result) {
             let keep = result

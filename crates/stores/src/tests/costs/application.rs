@@ -31,7 +31,7 @@ pub(super) fn delayed() -> Message {
 
 /// The handler's body, given the names of the driver's methods and what follows their calls.
 macro_rules! handle {
-    ($tx:ident, $message:ident, $send:ident $cancel:ident $create:ident $ack:ident $fan_out:ident $($wait:tt)*) => {{
+    ($tx:ident, $message:ident, $send:ident $cancel:ident $abort:ident $create:ident $ack:ident $fan_out:ident $($wait:tt)*) => {{
         let (outbox, barriers) = (Outbox::new("shop"), Barriers::new());
         let (id, key) = ($message.id(), $message.key().unwrap());
         match $message.topic() {
@@ -55,6 +55,10 @@ macro_rules! handle {
                 outbox.$send($tx, &reminder)$($wait)*?;
                 assert!(outbox.$cancel($tx, reminder.id())$($wait)*?);
 
+                let unwanted = message("work.aborted", id);
+                outbox.$send($tx, &unwanted)$($wait)*?;
+                assert!(outbox.$abort($tx, unwanted.id())$($wait)*?);
+
                 barriers.$create($tx, &barriers.plan(id)?.members(["a", "b"]).build()?)$($wait)*?;
                 barriers.$ack($tx, id, "a", Outcome::ok())$($wait)*?;
                 barriers.$ack($tx, id, "b", Outcome::ok())$($wait)*?;
@@ -72,7 +76,7 @@ macro_rules! handle {
         Ok(())
     }};
     () => {
-        |tx, received| Box::pin(async move { handle!(tx, received, send cancel create ack fan_out .await) })
+        |tx, received| Box::pin(async move { handle!(tx, received, send cancel abort create ack fan_out .await) })
     };
 }
 
@@ -99,7 +103,7 @@ pub(super) async fn connect(database: &Database) -> (Stores, Arc<dyn Step>) {
             store.on_each_connection(watch_sqlite).await;
             let step = sqlite::steps_by_rusqlite(&database.address, |tx, received| {
                 watch_sqlite(tx);
-                handle!(tx, received, send_blocking cancel_blocking create_blocking ack_blocking fan_out_blocking)
+                handle!(tx, received, send_blocking cancel_blocking abort_blocking create_blocking ack_blocking fan_out_blocking)
             });
             (Stores::new(store.clone(), store.into_store()), step)
         }

@@ -17,12 +17,14 @@ use super::database::{Kind, Server, Session};
 const SMALL_BACKLOG: usize = 100;
 
 /// The tables that grow with a backlog.
-const TABLES: [&str; 9] = [
+const TABLES: [&str; 11] = [
     "sendoff_outbox",
     "sendoff_message_key",
     "sendoff_outbox_delivery",
     "sendoff_outbox_fanned_out",
     "sendoff_outbox_outcome",
+    "sendoff_outbox_result",
+    "sendoff_outbox_abort",
     "sendoff_inbox",
     "sendoff_barrier_result",
     "sendoff_barrier_member",

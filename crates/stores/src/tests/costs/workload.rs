@@ -8,7 +8,7 @@ use sendoff_core::inbox::ConsumerName;
 use sendoff_core::memory::{Act, MemoryPublisher, On};
 use sendoff_core::relay::RelaySettings;
 use sendoff_core::store::delivery::Incoming;
-use sendoff_core::worker::{Subscriber, message_status};
+use sendoff_core::worker::{Subscriber, message_details, message_status};
 use sendoff_core::{PublishError, Relay, Worker};
 use tokio::sync::{Barrier, Semaphore};
 use tokio::time::{sleep, timeout};
@@ -88,6 +88,9 @@ impl<'a> Workload<'a> {
         for insert in [
             "sendoff_inbox (consumer, source, id) SELECT 'work', 'history', id",
             "sendoff_barrier_result SELECT id, id, 'work', '1'",
+            "sendoff_outbox_result SELECT -seq, sent_at, sent_at, id, source, 'work', '1'",
+            "sendoff_outbox_abort (id, source, sent_at, requested_at, settled_at, message_seq, is_deleted, topic)
+             SELECT id, 'history', sent_at, sent_at, sent_at, 0, 0, topic",
             "sendoff_outbox_outcome (seq, ended_at, sent_at, attempts, outcome, subscriber, id, source, topic)
              SELECT -seq, sent_at, sent_at, 1, 'handled', 'work', id, source, topic",
         ] {
@@ -164,6 +167,7 @@ impl<'a> Workload<'a> {
 
             for id in [start.id(), "never-sent"] {
                 message_status(&self.stores.whole, "shop", id).await.unwrap();
+                message_details(&self.stores.whole, "shop", id, true).await.unwrap();
             }
         }
         worker.stop().await;

@@ -2,12 +2,13 @@
 
 use sendoff_core::store::delivery::{DeliveryStatus, HandlingState, HandlingStatus};
 
-use super::dialect::{Dialect, Sql};
-use super::fan_out;
-use super::read::{stored_number, text};
+use super::record;
+use crate::sql::delivery::dialect::{Dialect, Sql};
+use crate::sql::delivery::fan_out;
+use crate::sql::delivery::read::{stored_number, text};
 use crate::sql::value::Fields;
 
-pub(super) fn call(sql: &Sql, source: &str, id: &str) -> String {
+pub(in crate::sql::delivery) fn call(sql: &Sql, source: &str, id: &str) -> String {
     let id = sql.text(id);
     let source = sql.text(source);
 
@@ -18,7 +19,7 @@ pub(super) fn call(sql: &Sql, source: &str, id: &str) -> String {
     }
 }
 
-pub(super) fn to_status(rows: Vec<Fields>) -> HandlingStatus {
+pub(in crate::sql::delivery) fn to_status(rows: Vec<Fields>) -> HandlingStatus {
     let decode = |mut row: Fields| {
         let mut status = DeliveryStatus::default();
         status.subscriber = text(&mut row);
@@ -41,72 +42,51 @@ pub(super) fn to_status(rows: Vec<Fields>) -> HandlingStatus {
 /// The id and the source alternate in its text, which lets a client bind them without knowing the query.
 fn query(sql: &Sql, id: &str, source: &str) -> String {
     let is_message = format!("id = {id} AND source = {source}");
-    let outbox_seq = outbox_seq(sql.dialect, &is_message);
+    let outbox_seq = record::outbox_seq(sql.dialect, &is_message);
     let is_unseen = fan_out::is_unseen(sql);
-    let due_at = sql.due_time();
-    let now = sql.now();
+    let outbox_state = record::outbox_state(sql, "");
 
     let deliveries = sql.deliveries("d", "id");
+    let delivery_state = record::delivery_state("");
+    let last_error = record::last_error(sql, "");
+
     let outcomes = sql.indexed("sendoff_outbox_outcome", "e", "id");
-    let last_error = match sql.dialect {
-        Dialect::Postgres => "failures::json -> 0 ->> 'error'",
-        Dialect::MySql => {
-            "CAST(json_unquote(json_extract(CONVERT(failures USING utf8mb4), '$[0].error')) AS BINARY)"
-        }
-        Dialect::Sqlite => "json_extract(failures, '$[0].error')",
-    };
+    let outcome_attempts = record::outcome_attempts("");
+    let outcome_error = record::outcome_error(sql, "");
+    let outcome_state = record::outcome_state("");
 
     let [subscriber, state, error] =
         ["subscriber", "state", "error"].map(|name| match sql.dialect {
-            Dialect::MySql => format!("CONVERT({name} USING utf8mb4) AS {name}"),
+            Dialect::MySql => format!("{} AS {name}", record::as_text(sql, name)),
             Dialect::Postgres | Dialect::Sqlite => name.to_owned(),
         });
-    let ranks = HandlingState::ALL.iter().enumerate();
-    let ranks = Vec::from_iter(ranks.map(|(rank, state)| format!("WHEN '{state}' THEN {rank}")));
-    let ranks = ranks.join(" ");
+    let rank = record::rank("latest.state");
 
     format!(
         "SELECT {subscriber}, {state}, attempts, {error} FROM (
     SELECT records.*, row_number() OVER (PARTITION BY subscriber ORDER BY has_ended, seq DESC) AS recency FROM (
         SELECT '' AS subscriber, 0 AS has_ended, seq, 0 AS attempts, last_error AS error,
-               CASE WHEN quarantined_at IS NOT NULL THEN 'quarantined'
-                    WHEN {due_at} > {now} THEN 'delayed'
-                    ELSE 'waiting' END AS state
+               {outbox_state} AS state
           FROM sendoff_outbox o
          WHERE seq = {outbox_seq}
            AND {is_message}
            AND {is_unseen}
         UNION ALL
         SELECT subscriber, 0, seq, attempts, {last_error},
-               CASE WHEN claim IS NOT NULL THEN 'running' WHEN state = 'parked' THEN 'waiting' ELSE state END
+               {delivery_state}
           FROM {deliveries} WHERE {is_message} AND give_up IS NULL
         UNION ALL
         SELECT subscriber, 1, seq,
-               CASE WHEN outcome IN ('handled', 'duplicate') THEN attempts + 1 ELSE attempts END,
-               CASE WHEN outcome NOT IN ('handled', 'duplicate') THEN {last_error} END,
-               CASE outcome WHEN 'duplicate' THEN 'handled' ELSE outcome END
+               {outcome_attempts},
+               {outcome_error},
+               {outcome_state}
           FROM {outcomes} WHERE {is_message}
         UNION ALL
         SELECT '', 1, 0, 0, NULL, 'unknown'
     ) records
 ) latest WHERE recency = 1
-ORDER BY CASE latest.state {ranks} END, latest.subscriber
+ORDER BY {rank}, latest.subscriber
 "
-    )
-}
-
-fn outbox_seq(dialect: Dialect, is_message: &str) -> String {
-    let recorded = format!("(SELECT seq FROM sendoff_message_key WHERE {is_message})");
-    if dialect != Dialect::MySql {
-        return recorded;
-    }
-
-    // Without the trigger no key is recorded, and the outbox has an index on the id instead.
-    format!(
-        "coalesce({recorded},
-               IF(EXISTS (SELECT 1 FROM information_schema.statistics
-                           WHERE table_schema = database() AND table_name = 'sendoff_outbox' AND column_name = 'id'),
-                  (SELECT max(seq) FROM sendoff_outbox WHERE {is_message}), NULL))"
     )
 }
 

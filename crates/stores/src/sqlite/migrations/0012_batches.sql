@@ -1,0 +1,2 @@
+-- Version 12 adds this column before this runs:
+--   sendoff_barrier.continuation_headers: JSON: the headers that a barrier adds to its continuation.
