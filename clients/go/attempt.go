@@ -22,7 +22,6 @@ type attempt[Tx any] struct {
 	subscription  *Subscription[Tx]
 	inTransaction bool
 	isExclusive   bool                                      // Its successor must not start while its handler runs.
-	aborted       context.Context                           // Ends if a message's batch is aborted.
 	calledSeq     atomic.Int64                              // The message of the latest call, which is the one that failed a batch.
 	isInHook      atomic.Bool                               // AroundTx has not called next, so an error is its own.
 	inWriteTurn   func(context.Context, func() error) error // Nil unless the relay gives out write turns.
@@ -35,9 +34,9 @@ type attempt[Tx any] struct {
 }
 
 // deliver runs an attempt and answers it.
-func (r *run[Tx]) deliver(aborted context.Context, from *relay, line incoming) {
+func (r *run[Tx]) deliver(from *relay, line incoming) {
 	s, first := r.subscriptions[line.Subscriber], line.Messages[0]
-	a := &attempt[Tx]{run: r, aborted: aborted, subscription: s, inTransaction: s.inTransaction || first.GiveUp != nil, isExclusive: line.Exclusive,
+	a := &attempt[Tx]{run: r, subscription: s, inTransaction: s.inTransaction || first.GiveUp != nil, isExclusive: line.Exclusive,
 		transaction: transaction[Tx]{Client: r.worker.client, consumer: line.Consumer, messages: line.Messages, hasClaims: true, poolSize: r.poolSize}}
 	if a.dialect != driver.SQLite { // SQLite is always serializable.
 		a.isolation = s.options.Isolation
@@ -47,6 +46,9 @@ func (r *run[Tx]) deliver(aborted context.Context, from *relay, line incoming) {
 	}
 	for _, message := range line.Messages {
 		message.Subscriber = line.Subscriber
+		if message.SentAtUs != nil {
+			message.sentAt = time.UnixMicro(*message.SentAtUs).UTC()
+		}
 	}
 	timeout := s.timeout()
 	if first.GiveUp != nil {
@@ -65,6 +67,10 @@ func (r *run[Tx]) deliver(aborted context.Context, from *relay, line incoming) {
 	})
 	result := a.result(err)
 	result.Type, result.ID = "result", &line.ID
+	// No transaction has stored the result, so the relay does.
+	if err == nil && !a.committed.Load() {
+		result.Result = first.resultToKeep()
+	}
 	// The messages of a failed batch come again, one at a time. So do those of a relay that has ended.
 	if err != nil && result.AfterMs == 0 && len(line.Messages) == 1 && from.ctx.Err() == nil {
 		if result.Stack != "" {
@@ -189,7 +195,7 @@ func (a *attempt[Tx]) handle(ctx context.Context) error {
 	message := a.messages[0]
 	var none Tx
 	err := a.call(context.WithValue(ctx, attemptKey{}, a), none, message)
-	if err == nil && message.result != nil && !a.committed.Load() {
+	if err == nil && message.hasMemberResult() && !a.committed.Load() {
 		_ = a.complete(ctx, func(context.Context, Tx) error { return nil })
 	}
 	a.mutex.Lock()
@@ -203,7 +209,11 @@ func (a *attempt[Tx]) call(ctx context.Context, tx Tx, message *claimed) error {
 	d := &message.Delivery
 	// An abort ends only the handler's context, so the transaction can still commit.
 	ctx, abort := context.WithCancelCause(context.WithValue(ctx, handledTopic{}, d.Topic))
-	defer context.AfterFunc(a.aborted, func() { abort(ErrAborted) })()
+	defer context.AfterFunc(message.aborted, func() { abort(ErrAborted) })()
+	if message.aborted.Err() != nil {
+		abort(ErrAborted) // AfterFunc's goroutine could come after a quick handler.
+	}
+
 	handler := func(ctx context.Context) error {
 		if a.inTransaction {
 			tx = a.driver.ForHandler(ctx, tx)
@@ -211,7 +221,7 @@ func (a *attempt[Tx]) call(ctx context.Context, tx Tx, message *claimed) error {
 		if message.GiveUp == nil {
 			return a.subscription.handle(ctx, tx, d)
 		}
-		defer func() { d.result = nil }() // The member has already failed.
+		defer func() { d.result = nil }() // The message has already failed.
 		return a.subscription.giveUp(ctx, tx, d, *message.GiveUp)
 	}
 	return wrap(ctx, "Around", a.run.worker.config.Around, d, handler)

@@ -11,11 +11,14 @@ import (
 
 // These take the id as $1, and a command's fields as f.
 const (
-	createCall = `barrier_create(id => $1::text, members => ARRAY(SELECT jsonb_array_elements_text(f->'members')),
+	createArguments = `id => $1::text, members => ARRAY(SELECT jsonb_array_elements_text(f->'members')),
 		continue_with => f->>'continue_with', state => f->'state', deadline => make_interval(secs => (f->>'deadline_s')::float8),
 		on_deadline => coalesce(f->>'on_deadline', 'mark'), at_least => (f->>'at_least')::bigint,
 		counting => coalesce(f->>'counting', 'resolved'), first_failure_ends => (f->>'first_failure_ends')::boolean,
-		sealed => (f->>'sealed')::boolean, strict => (f->>'strict')::boolean)`
+		sealed => (f->>'sealed')::boolean, strict => (f->>'strict')::boolean`
+	createCall            = `barrier_create(` + createArguments + `)`
+	createWithHeadersCall = `barrier_create_with_headers(` + createArguments + `, headers => f->'headers')`
+
 	ackCall    = `barrier_ack(id => $1::text, member => f->>'member', ok => (f->>'ok')::boolean, error => f->>'error', result => f->'result')`
 	growCall   = `barrier_change(id => $1::text, action => 'grow', members => ARRAY(SELECT jsonb_array_elements_text(f->'members')))`
 	sealCall   = `barrier_change(id => $1::text, action => 'seal')`
@@ -58,7 +61,12 @@ func (b Barrier[Tx]) create(ctx context.Context, tx Tx, members []string, plan P
 			return false, err
 		}
 	}
-	existed, err = b.change(ctx, tx, "create", createCall, f)
+
+	call := createCall
+	if f["headers"] != nil {
+		call = createWithHeadersCall
+	}
+	existed, err = b.change(ctx, tx, "create", call, f)
 	if topics, ok := f["answered_by"]; ok && b.client.dialect == driver.Postgres && !existed && err == nil {
 		return b.change(ctx, tx, "create", topicsCall, topics)
 	}

@@ -143,9 +143,8 @@ func (b Barrier[Tx]) sendMembers(ctx context.Context, tx Tx, messages []Message,
 func (b Barrier[Tx]) createByCommands(ctx context.Context, tx Tx, ids []string, plan Plan) (existed bool, err error) {
 	db := b.client.driver.Executor(tx)
 	f, err := plan.fields(b.id, ids)
-	if err == nil && b.client.dialect == driver.SQLite {
-		// A transaction that begins with a read cannot wait for the write lock.
-		_, err = db.Exec(ctx, "DELETE FROM sendoff_outbox WHERE 0")
+	if err == nil {
+		err = b.client.lockSQLite(ctx, db)
 	}
 	if err != nil {
 		return false, err

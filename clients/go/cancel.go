@@ -20,7 +20,7 @@ const (
 )
 
 // Cancel withdraws a delayed message if the transaction commits. An empty source means the client's.
-// It returns false if there is no such message, or if it is due and may be in flight.
+// It returns false if there is no such message, or if it is due and may be in flight. For such a message, see Abort.
 func (c *Client[Tx]) Cancel(ctx context.Context, tx Tx, source, id string) (bool, error) {
 	db, source := c.driver.Executor(tx), cmp.Or(source, c.config.Source)
 	err := cmp.Or(checkName("the source", source), checkName("the id", id))

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"time"
 )
 
 // Delivery is a message as its handler sees it. Source and ID stay the same when it is delivered again.
@@ -20,6 +21,7 @@ type Delivery struct {
 	Attempt     int  // One more than the attempts that have failed.
 	LastAttempt bool `json:"last_attempt"` // Whether a failure quarantines the message.
 
+	sentAt time.Time
 	result []byte
 }
 
@@ -32,6 +34,10 @@ type GiveUp struct {
 
 // Batch returns the id of the message's batch, if it is in one.
 func (d *Delivery) Batch() string { return d.Headers[batchHeader] }
+
+// SentAt returns when the message was sent or taken from a broker, by the database's clock.
+// It is zero outside a worker, and with a binary before 0.1.7.
+func (d *Delivery) SentAt() time.Time { return d.sentAt }
 
 // Decode reads a JSON body into target, or gives a *[]byte the bytes that were sent. Its error rejects the message.
 // An empty body also fits an interface and a struct without fields. A tombstone sets a pointer, map or slice to nil.
@@ -75,11 +81,11 @@ func needsNoBody(target any) bool {
 	return value.Kind() == reflect.Interface || value.Kind() == reflect.Struct && value.NumField() == 0
 }
 
-// SetResult gives a batch's member a small JSON result, which commits with a worker's handler.
-// Outside a batch it is dropped.
+// SetResult gives the message a small JSON result, which commits with a worker's handler. Call it before Worker.Complete.
+// Client.MessageDetails has the result for as long as the outcome is kept, and so does a batch's member.
 func (d *Delivery) SetResult(value any) error {
 	success, err := succeeded(value)
-	if err == nil && d.Batch() != "" {
+	if err == nil {
 		d.result = success.Result
 	}
 	return err

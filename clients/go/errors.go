@@ -19,8 +19,8 @@ var (
 	ErrRejected = errors.New("rejected")
 	// ErrTimeout is the cause of a handler's context at its timeout.
 	ErrTimeout = errors.New("timed out")
-	// ErrAborted is the cause of a handler's context after its batch was aborted.
-	ErrAborted = errors.New("the batch was cancelled")
+	// ErrAborted is the cause of a handler's context after its message or its batch was aborted.
+	ErrAborted = errors.New("the message or its batch was cancelled")
 	// ErrTxEnded means that a handler ended its transaction, or ignored an error that did.
 	ErrTxEnded = driver.ErrTxEnded
 	// ErrClaimLost means that a handler could not commit, because its worker no longer has the delivery.

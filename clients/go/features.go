@@ -7,13 +7,15 @@ import (
 )
 
 // firstVersions has the release that added each protocol.
-var firstVersions = map[int]string{3: "0.1.5", 4: "0.1.6"}
+var firstVersions = map[int]string{3: "0.1.5", 4: "0.1.6", 5: "0.1.7"}
 
 const usualProtocol = 2
 
 // newestOption names the subscriber's option that needs the newest protocol, if it needs more than the usual one.
 func (r registration) newestOption() (name string, protocol int) {
 	switch {
+	case r.DiscardAfter != nil:
+		return "DiscardAfter", 5
 	case r.Broker != "":
 		return "Broker", 4
 	case r.PeriodMax != nil:

@@ -3,20 +3,12 @@ package sendoff
 import (
 	"cmp"
 	"context"
-	_ "embed"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 
 	"sendoff/internal/driver"
-)
-
-var (
-	//go:embed queries/message-status.mysql.sql
-	mysqlMessageStatus string
-	//go:embed queries/message-status.sqlite.sql
-	sqliteMessageStatus string
 )
 
 // MessageStatus is what has become of a message. Its first three fields describe the message as a whole.
@@ -74,13 +66,10 @@ func (c *Client[Tx]) MessageStatus(ctx context.Context, tx Tx, source, id string
 
 func (s *store) messageStatusQuery(source, id string) (query string, args []any) {
 	args = []any{id, source}
-	switch s.dialect {
-	case driver.Postgres:
+	if s.dialect == driver.Postgres {
 		return "SELECT subscriber, state, attempts::text, error FROM " + s.prefix + "outbox_message_status($1::text, $2::text)", args
-	case driver.MySQL:
-		query = mysqlMessageStatus
-	case driver.SQLite:
-		query = sqliteMessageStatus
 	}
+
+	query = s.queryText("message-status")
 	return query, slices.Repeat(args, strings.Count(query, "?")/len(args))
 }

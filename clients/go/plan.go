@@ -3,6 +3,8 @@ package sendoff
 import (
 	"cmp"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 )
@@ -34,13 +36,23 @@ type Plan struct {
 	// Parent is the barrier of which this one becomes a member, named by its id.
 	Parent string
 
-	answeredBy *[]string // A pointer keeps plans comparable.
+	// Pointers keep plans comparable.
+	answeredBy *[]string
+	headers    *map[string]string
 }
 
 // AnsweredBy returns a plan that names the topics whose handlers acknowledge the members.
 // The deadline then waits only for earlier messages of those topics.
 func (p Plan) AnsweredBy(topics ...string) Plan {
 	p.answeredBy = &topics
+	return p
+}
+
+// WithHeaders returns a plan whose continuation carries these headers. A batch's members do not get them.
+// Sendoff's own headers of a continuation are ignored, and other names that begin with sendoff- are reserved.
+func (p Plan) WithHeaders(headers map[string]string) Plan {
+	headers = maps.Clone(headers)
+	p.headers = &headers
 	return p
 }
 
@@ -67,6 +79,10 @@ func (p Plan) fields(id string, members []string) (fields, error) {
 	if p.answeredBy != nil && len(*p.answeredBy) > 0 {
 		f["answered_by"], err = *p.answeredBy, cmp.Or(err, checkPatterns(*p.answeredBy))
 	}
+	if p.headers != nil && len(*p.headers) > 0 {
+		f["headers"] = *p.headers
+		err = cmp.Or(err, checkContinuationHeaders(*p.headers))
+	}
 	if p.AtLeast > 0 {
 		f["at_least"] = p.AtLeast
 	}
@@ -82,6 +98,21 @@ func (p Plan) fields(id string, members []string) (fields, error) {
 		return nil, invalid("the parent must be the id of another barrier")
 	}
 	return f, err
+}
+
+func checkContinuationHeaders(headers map[string]string) error {
+	if err := checkHeaders(headers); err != nil {
+		return err
+	}
+
+	// These are accepted, so that a continuation's handler can pass its headers on to the next barrier.
+	own := []string{"sendoff-barrier", "sendoff-barrier-epoch", "sendoff-barrier-reason"}
+	for name := range headers {
+		if lower := strings.ToLower(name); strings.HasPrefix(lower, "sendoff-") && !slices.Contains(own, lower) {
+			return invalid("the header %q is reserved", name)
+		}
+	}
+	return nil
 }
 
 func checkPatterns(topics []string) (err error) {

@@ -5,7 +5,7 @@ import "encoding/json"
 // incoming is a line from the relay. See docs/reference/worker-protocol.md.
 type incoming struct {
 	Type, Error          string
-	ID                   int64
+	ID, Seq              int64
 	Subscriber, Consumer string
 	Messages             []*claimed
 	Exclusive            bool
@@ -30,6 +30,7 @@ type outgoing struct {
 	URL         string          `json:"url,omitempty"`
 	ID          *int64          `json:"id,omitempty"`
 	Outcome     string          `json:"outcome,omitempty"`
+	Result      string          `json:"result,omitempty"`
 	Undecodable bool            `json:"undecodable,omitempty"`
 	AfterMs     int64           `json:"after_ms,omitempty"`
 	Error       string          `json:"error,omitempty"`

@@ -34,7 +34,7 @@ type relay struct {
 	silence   silence
 	lines     chan outgoing
 	hintedAt  atomic.Int64
-	aborts    sync.Map // The context.CancelFunc of each unanswered delivery, by its id.
+	aborts    sync.Map // The []*claimed of each unanswered delivery, by its id.
 	turns     sync.Map // The chan struct{} of each delivery that waits for its write turn, by its id.
 }
 
@@ -131,6 +131,18 @@ func (r *relay) send(line outgoing) {
 	select {
 	case r.lines <- line:
 	case <-r.ctx.Done():
+	}
+}
+
+// signalAbort signals all messages of an unanswered delivery, or the one that the line names.
+func (r *relay) signalAbort(line incoming) {
+	stored, _ := r.aborts.Load(line.ID)
+	messages, _ := stored.([]*claimed)
+
+	for _, message := range messages {
+		if line.Type == "abort" || message.Seq == line.Seq {
+			message.abort()
+		}
 	}
 }
 

@@ -64,16 +64,16 @@ func (r *run[Tx]) receive(from *relay, line incoming) {
 	}
 	switch client := r.worker.client; line.Type {
 	case "deliver":
-		aborted, abort := context.WithCancel(context.Background())
-		from.aborts.Store(line.ID, abort)
+		for _, message := range line.Messages {
+			message.aborted, message.abort = context.WithCancel(context.Background())
+		}
+		from.aborts.Store(line.ID, line.Messages)
 		answer(func(from *relay, line incoming) {
 			defer from.aborts.Delete(line.ID)
-			r.deliver(aborted, from, line)
+			r.deliver(from, line)
 		})
-	case "abort":
-		if abort, ok := from.aborts.Load(line.ID); ok {
-			abort.(context.CancelFunc)()
-		}
+	case "abort", "abort_message":
+		from.signalAbort(line)
 	case "turn":
 		if granted, ok := from.turns.Load(line.ID); ok {
 			offer(granted.(chan struct{}), struct{}{})

@@ -48,6 +48,7 @@ type Subscription[Tx any] struct {
 	options       Subscriber
 	inTransaction bool
 	schedule      *scheduleFields
+	discardAfter  *int64 // In milliseconds.
 	handle        func(context.Context, Tx, *Delivery) error
 	giveUp        func(context.Context, Tx, *Delivery, GiveUp) error
 }
@@ -88,6 +89,18 @@ func (s *Subscription[Tx]) OnGiveUp(handler func(ctx context.Context, tx Tx, d *
 	s.giveUp = handler
 }
 
+// DiscardAfter discards a message once it has been quarantined for this long, which frees its key. The time is at least a second.
+// By default, a quarantined message stays until an operator acts. Call it before the worker starts.
+func (s *Subscription[Tx]) DiscardAfter(quarantined time.Duration) *Subscription[Tx] {
+	if s.worker.run.Load() != nil {
+		s.worker.client.logger.Warn("sendoff: DiscardAfter has no effect until the worker's next start", "subscriber", s.options.Name)
+	}
+
+	milliseconds := quarantined.Milliseconds()
+	s.discardAfter = &milliseconds
+	return s
+}
+
 func (s Subscriber) checkIsolation(dialect driver.Dialect) error {
 	levels := []sql.IsolationLevel{sql.LevelDefault, sql.LevelReadUncommitted, sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable}
 	if dialect != driver.SQLite && !slices.Contains(levels, s.Isolation) {
@@ -115,6 +128,7 @@ type registration struct {
 	ContinueAfterGiveUp bool            `json:"continue_after_give_up,omitempty"`
 	PeriodMax           *int64          `json:"period_max_ms,omitempty"`
 	Broker              string          `json:"broker,omitempty"`
+	DiscardAfter        *int64          `json:"discard_after_ms,omitempty"`
 }
 
 func (s *Subscription[Tx]) registration() registration {
@@ -129,7 +143,7 @@ func (s *Subscription[Tx]) registration() registration {
 
 	return registration{o.Name, append([]string{}, o.Topics...), s.inTransaction, s.giveUp != nil, s.timeout().Milliseconds(),
 		o.BackoffFirst.Milliseconds(), o.BackoffMax.Milliseconds(), o.AttemptsMax, o.Concurrency, o.BatchMax,
-		s.schedule, o.Latest, o.Wait.Milliseconds(), o.ContinueAfterGiveUp, periodMax, o.Broker}
+		s.schedule, o.Latest, o.Wait.Milliseconds(), o.ContinueAfterGiveUp, periodMax, o.Broker, s.discardAfter}
 }
 
 func (s *Subscription[Tx]) timeout() time.Duration { return cmp.Or(s.options.Timeout, defaultTimeout) }

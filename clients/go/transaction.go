@@ -31,8 +31,11 @@ type handledTopic struct{}
 type claimed struct {
 	Delivery
 	Seq, Claim int64
+	SentAtUs   *int64          `json:"sent_at_us"`
 	GiveUp     *GiveUp         `json:"give_up"`
 	ctx        context.Context // Has the span of a worker's attempt.
+	aborted    context.Context // Ends if the message or its batch is aborted.
+	abort      context.CancelFunc
 }
 
 // transaction applies those of its messages that the consumer's inbox lacks.
@@ -88,7 +91,10 @@ func (t *transaction[Tx]) runOn(ctx context.Context, session driver.Session[Tx],
 			if err := work(ctx, tx, message); err != nil {
 				return err
 			}
-			return t.storeResult(ctx, session, &message.Delivery)
+			if message.resultToKeep() != "" {
+				closing = append(closing, t.keepResult(message))
+			}
+			return t.storeMemberResult(ctx, session, &message.Delivery)
 		}
 		switch {
 		case t.dialect != driver.Postgres:
@@ -194,18 +200,6 @@ func (t *transaction[Tx]) checkClaims(ctx context.Context, db driver.Executor) e
 		}
 	}
 	return nil
-}
-
-func (s *store) storeResult(ctx context.Context, db driver.Executor, d *Delivery) error {
-	if d.result == nil || d.Subscriber == "" {
-		return nil
-	}
-	sql := "REPLACE INTO sendoff_barrier_result VALUES (?, ?, ?, ?)"
-	if s.dialect == driver.Postgres {
-		sql = "INSERT INTO " + s.prefix + "barrier_result VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING"
-	}
-	_, err := db.Exec(ctx, sql, d.Batch(), d.ID, d.Subscriber, string(d.result))
-	return err
 }
 
 // explain recognises the errors of a failed transaction, a missing cursor and a lost claim.

@@ -62,6 +62,10 @@ var vectors struct {
 		Now                                     int64
 		Valid                                   bool
 	}
+	ListFilters []struct {
+		Filter map[string]json.RawMessage
+		Valid  bool
+	} `json:"list_filters"`
 	Starts []struct {
 		Name, Error       string
 		PoolSize          int32 `json:"pool_size"`
