@@ -3,7 +3,6 @@ package sendoff;
 import static java.util.stream.Collectors.joining;
 
 import java.sql.SQLException;
-import java.util.Arrays;
 import java.util.Map;
 import java.util.Objects;
 import java.util.stream.Stream;
@@ -19,7 +18,7 @@ final class Failure {
         return Map.of(
             "error", chain(error).limit(4).map(each -> text(each).lines().findFirst().orElse("")).collect(joining("; caused by ")),
             "detail", chain(error).map(Failure::text).collect(joining("\ncaused by ")),
-            "stack", Arrays.stream(error.getStackTrace()).map(frame -> "at " + frame).collect(joining("\n")));
+            "stack", StackTrace.of(error));
     }
 
     /** Returns the outermost rejection or {@link RetryAfter} among an error and its causes, or else the error itself. */

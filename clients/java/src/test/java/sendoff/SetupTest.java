@@ -130,6 +130,7 @@ class SetupTest {
         var described = Failure.describe(error);
         assertEquals("E: a; caused by E: b; caused by E; caused by E: d".replace("E", "java.lang.Error"), described.get("error"));
         assertTrue(described.get("detail").toString().matches("(?s).*more.*IOException: e.*"));
-        assertTrue(described.get("stack").toString().startsWith("at sendoff.SetupTest."));
+        assertTrue(described.get("stack").toString().startsWith("root cause java.io.IOException\nat sendoff.SetupTest."));
+        assertTrue(Failure.describe(new IOException()).get("stack").toString().startsWith("at sendoff.SetupTest."));
     }
 }
