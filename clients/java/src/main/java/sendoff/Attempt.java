@@ -10,10 +10,12 @@ import java.sql.SQLException;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Queue;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Semaphore;
@@ -40,10 +42,11 @@ final class Attempt {
     private final AtomicBoolean isAnswered = new AtomicBoolean();
     private final AtomicBoolean hasTurn = new AtomicBoolean();
     private final CompletableFuture<Boolean> ended = new CompletableFuture<>();
+    private final Set<Delivery> aborted = new HashSet<>();
     private String handledTopic;
     private boolean isRefused;
-    private boolean isInHandler;
-    private boolean isAborted;
+    /** The message whose handler is running, or null. */
+    private Delivery inHandler;
     /** Whether the current transaction has reached the application's code. */
     private boolean hasBegunWork;
     private int discardedConnections;
@@ -120,11 +123,17 @@ final class Attempt {
         if (thread != null) thread.interrupt();
     }
 
-    /** Interrupts the handler if this is that delivery. Its transaction stays open. */
-    synchronized void abortIf(Relay from, long id) {
-        if (from != relay || Json.number(line, "id") != id) return;
-        isAborted = true;
-        if (isInHandler) thread.interrupt();
+    /** Interrupts the handlers that a line {@code abort} or {@code abort_message} names. Their transaction stays open. */
+    synchronized void abortIf(Relay from, Object request) {
+        if (from != relay || Json.number(line, "id") != Json.number(request, "id")) return;
+
+        boolean isForAll = "abort".equals(Json.field(request, "type"));
+        for (Delivery delivery : deliveries) {
+            if (!isForAll && delivery.seq() != Json.number(request, "seq")) continue;
+
+            aborted.add(delivery);
+            if (delivery == inHandler) thread.interrupt();
+        }
     }
 
     synchronized Connection connection() {
@@ -171,19 +180,23 @@ final class Attempt {
 
     private void call(Delivery delivery) throws Exception {
         handledTopic = delivery.message().topic();
-        setInHandler(true);
+        enterHandler(delivery);
         try {
             worker.call(handler, delivery);
         } finally {
-            setInHandler(false);
+            leaveHandler();
         }
     }
 
-    /** An abort's interrupt must reach the handler, but not the commit. */
-    private synchronized void setInHandler(boolean isInside) {
-        isInHandler = isInside;
-        if (isAborted && isInside) thread.interrupt();
-        if (isAborted && !isInside && abandonment == null) Thread.interrupted();
+    private synchronized void enterHandler(Delivery delivery) {
+        inHandler = delivery;
+        if (aborted.contains(delivery)) thread.interrupt();
+    }
+
+    /** An abort's interrupt must reach neither the next message's handler nor the commit. */
+    private synchronized void leaveHandler() {
+        if (aborted.contains(inHandler) && abandonment == null) Thread.interrupted();
+        inHandler = null;
     }
 
     private void handle(Worker.Handler inTransaction) throws Exception {
@@ -212,7 +225,7 @@ final class Attempt {
         call(delivery);
         if (isCommitted) return;
         if (completionError != null) Worker.rethrow(completionError); // The handler has ignored it.
-        if (delivery.hasResult()) complete(() -> {});
+        if (delivery.hasMemberResult()) complete(() -> {});
     }
 
     private void transact(Worker.Handler work) throws Exception {
@@ -269,19 +282,22 @@ final class Attempt {
         sendoff.read(db -> Watchdog.limitOnServer(db, Math.min(timeoutMs, TRANSACTION_MS_MAX) + GRACE_SECONDS * 1000));
 
         var applied = new ArrayList<Delivery>();
+        var handled = new ArrayList<Delivery>(); // Without duplicates, which keep their first result.
         do {
             Delivery delivery = waiting.element();
             sendoff.handle(Json.field(line, "consumer"), delivery.message(), message -> {
                 failure = "failed";
                 hasBegunWork = true;
                 work.apply(delivery);
-                if (delivery.hasResult()) sendoff.write(delivery::storeResult);
+                if (delivery.hasMemberResult()) sendoff.write(delivery::storeMemberResult);
+                handled.add(delivery);
             });
             applied.add(waiting.remove());
         } while (!waiting.isEmpty() && sendoff.transactions.resetForNextMessage());
 
         sendoff.read(db -> {
             for (Delivery delivery : applied) delivery.checkClaim(db);
+            for (Delivery delivery : handled) delivery.keepResult(db);
             return null;
         });
     }
@@ -311,7 +327,7 @@ final class Attempt {
     }
 
     private void timeOut() {
-        abandon(new SendoffException("timeout", "timed out after " + timeoutMs + " ms"));
+        abandon(timeoutError());
         // A commit that was under way may still succeed.
         if (ended.copy().completeOnTimeout(false, GRACE_SECONDS, SECONDS).join()) return;
         synchronized (this) {
@@ -327,9 +343,16 @@ final class Attempt {
         }
     }
 
+    /** Has the handler's stack, which shows where it hangs. */
+    private synchronized SendoffException timeoutError() {
+        var error = new SendoffException("timeout", "timed out after " + timeoutMs + " ms");
+        if (thread != null) error.setStackTrace(thread.getStackTrace());
+        return error;
+    }
+
     /** An answer would let the successor start beside this handler. */
     private synchronized boolean isInExclusiveHandler() {
-        return isInHandler && Boolean.TRUE.equals(Json.<Object>field(line, "exclusive"));
+        return inHandler != null && Boolean.TRUE.equals(Json.<Object>field(line, "exclusive"));
     }
 
     void answer(Throwable thrown) {
@@ -350,6 +373,9 @@ final class Attempt {
             if (isRefused) result.put("stuck", true);
             // The messages of a failed batch come again, one at a time.
             if (deliveries.size() == 1) report(deliveries.get(0), error);
+        } else if (!isCommitted && deliveries.get(0).resultToKeep() != null) {
+            // No transaction has stored the result, so the relay does.
+            result.put("result", deliveries.get(0).resultToKeep());
         }
         relay.send(result);
     }

@@ -164,6 +164,7 @@ public final class Barrier {
         String function = action.matches("create|ack|answered_by") ? action : "change";
         if (function.equals("create")) arguments.put("strict", true);
         if (function.equals("change")) arguments.put("action", action);
+        if (arguments.containsKey("headers")) function = "create_with_headers";
         // Not through barrier_check: a caller who caught its error would commit an aborted transaction.
         String sql = "SELECT r ->> 'refused', r ->> 'detail', COALESCE(r ->> 'duplicate', r ->> 'existing'), r ->> 'complete'"
             + " FROM sendoff.barrier_" + function + arguments.keySet().stream().map(Barrier::parameter).collect(joining(", ", "(", ") r"));
@@ -180,7 +181,7 @@ public final class Barrier {
             case "members", "topics" -> name + " => ARRAY(SELECT jsonb_array_elements_text(?::jsonb))";
             case "deadline_s" -> "deadline => make_interval(secs => ?::integer)";
             case "at_least" -> "at_least => ?::bigint";
-            case "state", "result" -> name + " => ?::jsonb";
+            case "state", "result", "headers" -> name + " => ?::jsonb";
             case "ok", "first_failure_ends", "sealed", "strict" -> name + " => ?::boolean";
             default -> name + " => ?::text";
         };

@@ -2,6 +2,7 @@ package sendoff;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import java.util.Map;
 import java.util.UUID;
 
 /** The input rules that all clients share. */
@@ -44,6 +45,16 @@ final class Check {
         String name = text(what, value, NAME_BYTES_MAX);
         that(name.matches("\\P{Cc}+"), "the " + what + " is empty or has a control character");
         return name;
+    }
+
+    static void headers(Map<String, String> headers) {
+        long size = 0;
+        for (var header : headers.entrySet()) {
+            that(header.getKey().matches("[^\\p{Cc}\\p{Z}:]+"), "a header name is empty or has a space, colon or control character");
+            that(header.getValue().matches("[^\0\r\n]*"), "header " + header.getKey() + " has a NUL or a line break");
+            size += utf8("header name", header.getKey()).length + utf8("header value", header.getValue()).length;
+        }
+        size("set of headers", size, 64 << 10);
     }
 
     static String topic(String topic) {

@@ -6,12 +6,14 @@ import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
+import java.time.Instant;
+import java.time.temporal.ChronoUnit;
 import java.util.ArrayList;
 import java.util.List;
 import sendoff.Transactions.Call;
 import sendoff.Transactions.Work;
 
-/** Runs statements, in which {@code sendoff.} stands for the configured schema. */
+/** Runs statements. On PostgreSQL, {@code sendoff.} stands for the configured schema. */
 record Database(Transactions transactions, Connection connection, String schema, boolean isPostgres) {
     static Database of(Transactions transactions, Connection connection, String schema) throws SQLException {
         String product = connection.getMetaData().getDatabaseProductName();
@@ -30,6 +32,10 @@ record Database(Transactions transactions, Connection connection, String schema,
     /** MySQL's text columns are binary. */
     static String text(ResultSet row, int column) throws SQLException {
         return row.getObject(column) instanceof byte[] bytes ? new String(bytes, UTF_8) : row.getString(column);
+    }
+
+    static Instant instant(long microseconds) {
+        return Instant.EPOCH.plus(microseconds, ChronoUnit.MICROS);
     }
 
     String table(String name) {
@@ -51,7 +57,8 @@ record Database(Transactions transactions, Connection connection, String schema,
     }
 
     private <T> T run(String sql, Object[] values, Call<PreparedStatement, T> execute) throws SQLException {
-        try (var statement = connection.prepareStatement(sql.replace("sendoff.", '"' + schema + "\"."))) {
+        String qualified = isPostgres ? sql.replace("sendoff.", '"' + schema + "\".") : sql;
+        try (var statement = connection.prepareStatement(qualified)) {
             for (int index = 0; index < values.length; index++) statement.setObject(index + 1, values[index]);
             int seconds = transactions.secondsLeft();
             if (seconds > 0) statement.setQueryTimeout(seconds);

@@ -6,6 +6,7 @@ import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Instant;
 import java.util.Base64;
+import java.util.Map;
 
 /** One message, as a worker's handler gets it. Use it only on the handler's thread. */
 public final class Delivery {
@@ -37,6 +38,11 @@ public final class Delivery {
 
     public String subscriber() {
         return field(owner.line, "subscriber");
+    }
+
+    /** When the message was sent or taken from a broker, by the database's clock. It is null with a binary before 0.1.7. */
+    public Instant sentAt() {
+        return field(fields, "sent_at_us") == null ? null : Database.instant(Json.number(fields, "sent_at_us"));
     }
 
     /** Counts from 1. */
@@ -75,22 +81,43 @@ public final class Delivery {
         return message.headers().get(Batch.HEADER);
     }
 
-    /** Sets the member's result, which commits with this attempt. Outside a batch it is dropped. */
+    /**
+     * Sets the message's result, which commits with this attempt.
+     * {@link Sendoff#messageDetails} has it for as long as the outcome is kept, and so does a batch's member.
+     */
     public void setResult(String json) {
         Check.that(!owner.isCommitted(), "set the result before the handler's transaction ends");
         Object checked = new Outcome(true, null, json).fields().get("result");
-        if (batch() != null && giveUp() == null) result = checked == null ? "null" : Json.write(checked);
+        if (giveUp() == null) result = checked == null ? "null" : Json.write(checked);
     }
 
     long seq() {
         return Json.number(fields, "seq");
     }
 
-    boolean hasResult() {
-        return result != null;
+    boolean hasMemberResult() {
+        return result != null && batch() != null;
     }
 
-    int storeResult(Database db) throws SQLException {
+    /** Is null without a result. A relay that tells no send time is too old for results, and its schema may be too. */
+    String resultToKeep() {
+        return sentAt() == null ? null : result;
+    }
+
+    /** Stores the result for {@link Sendoff#messageDetails}, if there is one. It comes after {@link #checkClaim}. */
+    void keepResult(Database db) throws SQLException {
+        if (resultToKeep() == null) return;
+
+        long claim = Json.number(fields, "claim");
+        if (db.isPostgres()) {
+            db.query("SELECT sendoff.delivery_keep_result(?, ?, ?::text)", row -> true, seq(), claim, result);
+        } else {
+            var keep = SharedQueries.mysql("keep-result");
+            db.update(keep.sql(), keep.bind(Map.of("seq", String.valueOf(seq()), "claim", String.valueOf(claim), "result", result)));
+        }
+    }
+
+    int storeMemberResult(Database db) throws SQLException {
         String row = " INTO " + db.table("barrier_result") + " VALUES (?, ?, ?, ?)";
         String sql = db.isPostgres() ? "INSERT" + row + " ON CONFLICT DO NOTHING" : "REPLACE" + row;
         return db.update(sql, batch(), message.id(), subscriber(), result);

@@ -116,13 +116,7 @@ public record Message(String id, String source, String topic, String key, Map<St
         Check.topic(topic);
         Check.size("body", body.length, Check.BODY_BYTES_MAX);
         Check.that(dueAt == null || !dueAt.isBefore(EARLIEST) && dueAt.isBefore(TOO_LATE), "the due time is out of range");
-        long size = 0;
-        for (var header : headers.entrySet()) {
-            Check.that(header.getKey().matches("[^\\p{Cc}\\p{Z}:]+"), "a header name is empty or has a space, colon or control character");
-            Check.that(header.getValue().matches("[^\0\r\n]*"), "header " + header.getKey() + " has a NUL or a line break");
-            size += Check.utf8("header name", header.getKey()).length + Check.utf8("header value", header.getValue()).length;
-        }
-        Check.size("set of headers", size, 64 << 10);
+        Check.headers(headers);
         return this;
     }
 }

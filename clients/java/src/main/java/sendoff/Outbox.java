@@ -1,6 +1,7 @@
 package sendoff;
 
 import static java.util.Collections.nCopies;
+import static sendoff.Database.text;
 
 import java.sql.SQLException;
 import java.time.Instant;
@@ -20,9 +21,8 @@ final class Outbox {
     /** MariaDB's packets default to 16 MiB, and a driver may escape every byte. */
     private static final int BYTES_MAX = 7 << 20;
     private static final String POSTGRES_INSERT = "INSERT INTO sendoff.outbox (id, source, topic, key, headers, body, due_at) ";
-    /** The prefix is in two parts, or it would be taken for the schema. */
     private static final String IS_DELAYED =
-        "due_at > TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) AND LEFT(topic, 9) <> CONCAT('$sendoff', '.')";
+        "due_at > TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) AND LEFT(topic, 9) <> '$sendoff.'";
 
     private Outbox() {}
 
@@ -83,11 +83,32 @@ final class Outbox {
         if (found.isEmpty() && hasNoTrigger(db)) found = db.query(find, row -> row.getLong(1), id, source);
         if (found.isEmpty()) return false;
         // The DELETE reads the clock before it waits for a lock.
-        var locked = db.query("SELECT headers FROM sendoff_outbox WHERE seq = ? FOR UPDATE", row -> Database.text(row, 1), found.get(0));
+        var locked = db.query("SELECT headers FROM sendoff_outbox WHERE seq = ? FOR UPDATE", row -> text(row, 1), found.get(0));
         if (db.update("DELETE FROM sendoff_outbox WHERE seq = ? AND " + IS_DELAYED, found.get(0)) == 0) return false;
         String batch = headers(Json.read(locked.get(0))).get(Batch.HEADER);
         if (batch != null) insert(db, List.of(command(source, "report", batch, Map.of("members", List.of(id), "error", "cancelled"))));
         return true;
+    }
+
+    static boolean abort(Database db, String id, String source) throws SQLException {
+        if (db.isPostgres()) return db.query("SELECT sendoff.outbox_abort(?::text, ?::text)", row -> row.getBoolean(1), id, source).get(0);
+
+        // The search comes first, because it must see a delayed message before that is deleted.
+        var find = SharedQueries.mysql("abort-find");
+        var message = Map.of("id", id, "source", source);
+        List<Map<String, String>> found = db.query(find.sql(), row -> Map.of("sent_at", text(row, 1), "created_at", text(row, 2),
+            "message_seq", text(row, 3), "topic", text(row, 4), "key", text(row, 5)), find.bind(message));
+
+        boolean isDeleted = cancel(db, id, source);
+
+        var insert = SharedQueries.mysql("abort-insert");
+        for (Map<String, String> row : found) {
+            var values = new HashMap<>(row);
+            values.putAll(message);
+            values.put("is_deleted", SharedQueries.asDigit(isDeleted));
+            db.update(insert.sql(), insert.bind(values));
+        }
+        return !found.isEmpty() || isDeleted;
     }
 
     /** A row that was inserted in SQL can have numbers, booleans and nulls. */

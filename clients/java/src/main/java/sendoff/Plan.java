@@ -4,16 +4,35 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
+import java.util.regex.Pattern;
 
 /** The options of a new barrier. Each method changes this plan and returns it. */
 public final class Plan {
     private static final Duration DEADLINE_MAX = Duration.ofHours(167);
     private static final int ANSWER_TOPICS_MAX = 100;
+    /** A continuation's own headers are accepted, so that its handler can pass them on to the next barrier. */
+    private static final Pattern RESERVED_HEADER = Pattern.compile("(?i)sendoff-(?!barrier(-epoch|-reason)?\\z)");
     final Map<String, Object> options = new TreeMap<>();
 
     /** The topic that gets a message when the barrier completes. */
     public Plan continueWith(String topic) {
         return set("continue_with", Check.topic(topic));
+    }
+
+    /**
+     * The headers that the continuation carries. A batch's members do not get them.
+     * Sendoff's own headers of a continuation are ignored, and other names that begin with {@code sendoff-} are reserved.
+     */
+    public Plan headers(Map<String, String> headers) {
+        headers.forEach((name, value) -> {
+            Check.that(name != null && value != null, "a header's name or value is null");
+            Check.that(!RESERVED_HEADER.matcher(name).lookingAt(), "the header " + name + " is reserved");
+        });
+        Check.headers(headers);
+
+        // An older relay would quarantine a command that has the field.
+        options.remove("headers");
+        return headers.isEmpty() ? this : set("headers", new TreeMap<>(headers));
     }
 
     /** JSON for the continuation to read with {@link Barrier#status}. */

@@ -13,7 +13,6 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.CopyOnWriteArraySet;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.function.Consumer;
-import java.util.function.LongConsumer;
 
 /** One {@code sendoff worker} process, and the lines of docs/reference/worker-protocol.md. */
 final class Relay {
@@ -81,7 +80,7 @@ final class Relay {
     }
 
     /** Reads until the process has ended, and returns why it did. */
-    SendoffException serve(Consumer<Object> deliver, LongConsumer abort, PoolRequests pool, Protocol protocol) {
+    SendoffException serve(Consumer<Object> deliver, Consumer<Object> abort, PoolRequests pool, Protocol protocol) {
         String reason = null;
         RUNNING.add(this);
         try (var output = process.inputReader(UTF_8); silence) {
@@ -90,7 +89,7 @@ final class Relay {
                 Object line = parse(text);
                 switch (String.valueOf(Json.<Object>field(line, "type"))) {
                     case "deliver" -> deliver.accept(line);
-                    case "abort" -> abort.accept(Json.number(line, "id"));
+                    case "abort", "abort_message" -> abort.accept(line);
                     case "ready" -> ready.complete(true);
                     case "health" -> isHealthy = Json.field(line, "ready");
                     case "heartbeat" -> silence.limitTo(Json.number(line, "silence_max_ms"));

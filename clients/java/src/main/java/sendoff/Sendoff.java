@@ -6,6 +6,7 @@ import java.util.Collection;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Function;
 import java.util.function.Supplier;
@@ -132,6 +133,19 @@ public final class Sendoff {
         return write(db -> Outbox.cancel(db, Check.name("id", id), Check.name("source", messageSource)));
     }
 
+    /**
+     * Like {@link #cancel}, for a message that may also be due or running. Returns whether the message was unfinished.
+     * After the commit, workers skip the message, and a running handler is interrupted. If it still succeeds, it commits as usual.
+     * On PostgreSQL, the caller needs the role {@code canceller}.
+     */
+    public boolean abort(Object id) {
+        return abort(id, source);
+    }
+
+    public boolean abort(Object id, String messageSource) {
+        return write(db -> Outbox.abort(db, Check.name("id", id), Check.name("source", messageSource)));
+    }
+
     /** Returns what has become of a message. It needs no worker and no transaction. */
     public MessageStatus messageStatus(Object id) {
         return messageStatus(id, source);
@@ -139,6 +153,34 @@ public final class Sendoff {
 
     public MessageStatus messageStatus(Object id, String messageSource) {
         return MessageStatusQuery.run(this, id, Check.name("source", messageSource));
+    }
+
+    /** Like {@link #messageStatus}, with the message's times and results. It is empty if the message is unknown. */
+    public Optional<MessageDetails> messageDetails(Object id) {
+        return messageDetails(id, source);
+    }
+
+    public Optional<MessageDetails> messageDetails(Object id, String messageSource) {
+        return details(id, messageSource, false);
+    }
+
+    /** Also reads the headers and body of a message that has not ended. On PostgreSQL, that needs the privilege to select them. */
+    public Optional<MessageDetails> messageDetailsWithBodies(Object id) {
+        return messageDetailsWithBodies(id, source);
+    }
+
+    public Optional<MessageDetails> messageDetailsWithBodies(Object id, String messageSource) {
+        return details(id, messageSource, true);
+    }
+
+    /** Returns one page, at a bounded cost. It needs no worker and no transaction. */
+    public MessagePage listMessages(MessageFilter filter) {
+        return read(db -> MessageQueries.list(db, filter));
+    }
+
+    /** Counts the messages of the filter's subscriber, topic and key in each state, at a bounded cost. */
+    public MessageCounts countMessages(MessageFilter filter) {
+        return read(db -> MessageQueries.count(db, filter));
     }
 
     /** Returns whether the message is new. If so, do the work in the same transaction. Prefer {@link #handle}. */
@@ -191,6 +233,11 @@ public final class Sendoff {
 
     <T> T write(Call<Database, T> call) {
         return translated(() -> transactions.write(connection -> call.on(Database.of(transactions, connection, schema))));
+    }
+
+    private Optional<MessageDetails> details(Object id, String messageSource, boolean withBodies) {
+        Check.name("source", messageSource);
+        return MessageQueries.storableId(id).flatMap(checked -> read(db -> MessageQueries.details(db, checked, messageSource, withBodies)));
     }
 
     private <T> T translated(Transactions.Work<T, SQLException> work) {

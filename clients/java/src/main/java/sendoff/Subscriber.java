@@ -92,6 +92,11 @@ public final class Subscriber {
         return set("continue_after_give_up", true);
     }
 
+    /** Discards a message once it has been quarantined for this long, which frees its key. By default, it stays until an operator acts. */
+    public Subscriber discardAfter(Duration value) {
+        return set("discard_after_ms", value.toMillis());
+    }
+
     /** Receives from the broker with this URL, instead of the outbox. A test's drain ignores it. */
     public Subscriber broker(String url) {
         return set("broker", url);

@@ -104,7 +104,7 @@ final class Supervisor {
             current.ready.thenRun(() -> started.complete(null));
             started.completeOnTimeout(null, START_SECONDS, SECONDS);
             return current.serve(line -> dispatch(new Attempt(worker, current, turns, line)),
-                id -> attempts.forEach(attempt -> attempt.abortIf(current, id)), pool, protocol);
+                line -> attempts.forEach(attempt -> attempt.abortIf(current, line)), pool, protocol);
         } catch (RuntimeException error) {
             return error;
         }

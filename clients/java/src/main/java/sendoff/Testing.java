@@ -2,14 +2,12 @@ package sendoff;
 
 import static sendoff.Database.text;
 
-import java.time.Instant;
-import java.time.temporal.ChronoUnit;
 import java.util.List;
 
 /** Helpers for an application's tests. Use them while no relay is running. */
 public final class Testing {
     private static final String TABLES = "outbox message_key inbox inbox_claim inbox_quarantine outbox_fanned_out outbox_delivery"
-        + " outbox_outcome outbox_activity barrier_result barrier_evidence barrier_member";
+        + " outbox_outcome outbox_abort outbox_result outbox_activity barrier_result barrier_evidence barrier_member";
 
     private Testing() {}
 
@@ -19,7 +17,7 @@ public final class Testing {
         String mysql = "`key`, headers, due_at FROM sendoff_outbox";
         return sendoff.read(db -> db.query("SELECT id, source, topic, body, " + (db.isPostgres() ? postgres : mysql) + " ORDER BY seq",
             row -> new Message(text(row, 1), text(row, 2), text(row, 3), text(row, 5), Outbox.headers(Json.read(text(row, 6))),
-                row.getBytes(4), row.getObject(7) == null ? null : Instant.EPOCH.plus(row.getLong(7), ChronoUnit.MICROS))))
+                row.getBytes(4), row.getObject(7) == null ? null : Database.instant(row.getLong(7)))))
             .stream().filter(message -> !message.topic().startsWith("$sendoff.")).toList();
     }
 

@@ -50,6 +50,9 @@ public @interface SendoffListener {
     /** Lets a key's later messages run while one of its messages is quarantined. */
     boolean continueAfterGiveUp() default false;
 
+    /** Discards a message once it has been quarantined for this long. By default, it stays until an operator acts. */
+    String discardAfter() default "";
+
     /** The name of another method of the bean, which takes the same kinds of parameters. A body that does not decode is null. */
     String onGiveUp() default "";
 }

@@ -47,6 +47,9 @@ public @interface SendoffSchedule {
 
     String backoffMax() default "";
 
+    /** Discards a tick once it has been quarantined for this long. By default, it stays until an operator acts. */
+    String discardAfter() default "";
+
     /** The name of another method of the bean, which takes the same kinds of parameters. */
     String onGiveUp() default "";
 }

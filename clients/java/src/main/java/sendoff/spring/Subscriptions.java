@@ -33,6 +33,7 @@ record Subscriptions(Worker worker, ApplicationContext context) {
         duration(given.getString("timeout"), subscriber::timeout);
         duration(given.getString("backoffFirst"), subscriber::backoffFirst);
         duration(given.getString("backoffMax"), subscriber::backoffMax);
+        duration(given.getString("discardAfter"), subscriber::discardAfter);
         String onGiveUp = given.getString("onGiveUp");
         if (onGiveUp.isEmpty()) return;
         Method[] named = ReflectionUtils.getUniqueDeclaredMethods(found.type(), each -> each.getName().equals(onGiveUp));
