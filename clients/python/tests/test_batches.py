@@ -293,3 +293,32 @@ def test_an_abort_signals_handlers_and_leaves_their_transactions_open(shop):
     commit(shop, barrier.cancel, "b", abort=True)
     shop.left(0)
     assert (sorted(started), shop.store.effects()) == (["1", "2"], [1])
+
+
+@each_database
+def test_only_the_continuation_carries_a_batchs_headers(shop):
+    seen = {}
+
+    async def note(_, message, __):
+        seen[message.topic] = message.headers.get("tenant"), message.headers.get("sendoff-barrier")
+
+    shop.subscribe("all", ["row", "done", "empty"], note)
+    headers = {"tenant": "café 注文", "sendoff-barrier": "another"}
+    commit(shop, barrier.fan_out, "b", rows(1), continue_with="done", headers=headers)
+    commit(shop, barrier.create, "e", [], continue_with="empty", headers=headers)
+
+    wait(shop.own.start())
+    eventually(lambda: len(seen) == 3)
+    assert seen == {"row": (None, None), "done": ("café 注文", "b"), "empty": ("café 注文", "e")}
+
+
+@pytest.mark.parametrize("driver", [DATABASES["sqlite"]], ids=["sqlite"])
+def test_a_continuations_headers_are_checked_before_the_command(connection):
+    for headers in ("a", {"a": 1}, {"a b": "c"}, {"a": "b\n"}, {"Sendoff-Batch": "b"}, {"a": "x" * 65536}):
+        with pytest.raises(sendoff.InvalidInput):
+            barrier.create(connection, "b", [], headers=headers)
+
+    barrier.create(connection, "full", [], headers={"a": "x" * 65535})
+    barrier.create(connection, "none", [], headers={})
+    commands = connection.execute("SELECT body FROM sendoff_outbox ORDER BY seq").fetchall()
+    assert ["headers" in json.loads(body) for (body,) in commands] == [True, False]

@@ -91,6 +91,8 @@ class Scenario:
                 barrier.cancel(db, batch["id"])
 
         sendoff.send_all(db, messages(self.case.get("messages", [])))
+        for id in self.case.get("aborted", []):
+            assert sendoff.cancel(db, id, abort=True)
         self.store.query("COMMIT")
 
     def handle(self, steps, db, message, context):
@@ -102,6 +104,10 @@ class Scenario:
     def give_up(self, db, message, context):
         self.calls.append((context.subscriber, f"give up {message.id}: {context.reason} after {context.attempts}"))
 
+    def results(self, id):
+        details = sendoff.message_details(self.store.connection, id)
+        return {one.subscriber: one.result for one in details.subscribers} if details else {}
+
     def observe(self, expected):
         db = self.store.connection
         calls = {}
@@ -111,6 +117,8 @@ class Scenario:
         found = {
             "calls": calls,
             "states": {id: sendoff.message_status(db, id).state for id in expected.get("states", [])},
+            "results": {id: self.results(id) for id in expected.get("results", [])},
+            "listed": sorted(f"{one.id} {one.subscriber} {one.state}" for one in sendoff.list_messages(db).messages),
             "members": {
                 batch: {member.member: describe(member) for member in barrier.results(db, batch)}
                 for batch in expected.get("members", [])
@@ -124,7 +132,9 @@ def raising(case):
     return pytest.raises(ERRORS[step]) if step else nullcontext()
 
 
-def test_drain(case, driver, store):
+def test_drain(case, driver, store, new_store):
+    # Other tests run relays on the shared store.
+    store = new_store(driver.dialect).prepare() if "aborted" in case else store
     scenario = Scenario(case, driver, store)
     expected = case["expect"] | case.get("drain", {})
     expected.pop("raises", None)

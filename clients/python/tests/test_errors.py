@@ -3,6 +3,7 @@
 import json
 import os
 import re
+from datetime import timedelta
 from http import HTTPStatus
 from pathlib import Path
 
@@ -16,6 +17,7 @@ from test_calls import each_driver
 from test_vectors import cases
 from test_worker import SQLITE, among, quarantined
 
+import sendoff
 from sendoff._worker.detail import detail
 from sendoff._worker.summary import summary
 
@@ -125,3 +127,21 @@ def test_an_http_error_keeps_only_the_host():
     error = type("HTTPError", (OSError,), {"__module__": "requests.exceptions"})
     assert summary(error("500 for url 'http://me:pw@api:81/a?b=c'")) == "HTTPError: 500 for url http://api:81/..."
     assert summary(error("with url: /a?b=c (refused)")) == "HTTPError: with url: /... (refused)"
+
+
+@pytest.mark.parametrize("module", [sendoff, sendoff.aio], ids=["blocking", "aio"])
+def test_a_positional_payload_is_named(module):
+    for call, options in [(module.send, {}), (module.send_once, {"id": 1}), (module.send_in_own_transaction, {})]:
+        with pytest.raises(TypeError, match=r"payload by keyword, as json=") as raised:
+            drivers.wait(call(None, "orders.placed", {"card": "secret"}, **options))
+        assert "secret" not in str(raised.value)
+
+
+def test_a_positional_cron_expression_is_named():
+    worker = sendoff.Worker(pytest.fail)
+    for times in ("0 3 * * *", timedelta(hours=1)):
+        with pytest.raises(sendoff.InvalidInput, match="by keyword, as cron="):
+            worker.schedule("report", times)
+        for arguments in [(times, print), (print, times)]:
+            with pytest.raises(TypeError, match="by keyword, as cron="):
+                worker.schedule("report", *arguments)

@@ -140,3 +140,12 @@ def test_tombstones(case):
     else:
         with pytest.raises(sendoff.Reject):
             message.json(Order | None)
+
+
+@pytest.mark.parametrize("case", VECTORS["list_filters"], ids=lambda case: json.dumps(case["filter"])[:40])
+def test_list_filters(db, case):
+    if case["valid"]:
+        assert sendoff.list_messages(db, **case["filter"]).messages == []
+    else:
+        with pytest.raises(sendoff.InvalidInput):
+            sendoff.list_messages(db, **case["filter"])

@@ -1,6 +1,7 @@
 """Send, admit and acknowledge messages in your own database transaction. `sendoff.aio` is the asyncio version."""
 
-from . import _inbox, _outbox, _schema, _status, aio, barrier
+from . import _cancel, _details, _inbox, _outbox, _schema, _status, aio, barrier
+from ._details import DeliveryDetails, MessageCounts, MessageDetails, MessagePage
 from ._drivers import Isolation, blocking
 from ._errors import BarrierRefused, InvalidDelivery, InvalidInput, NotInTransaction, Reject, RetryAfter, SendoffError
 from ._handler import handler
@@ -19,11 +20,15 @@ __all__ = [
     "BarrierRefused",
     "BrokerRecord",
     "Context",
+    "DeliveryDetails",
     "DeliveryStatus",
     "InvalidDelivery",
     "InvalidInput",
     "Isolation",
     "Message",
+    "MessageCounts",
+    "MessageDetails",
+    "MessagePage",
     "MessageStatus",
     "NotInTransaction",
     "Reject",
@@ -36,7 +41,10 @@ __all__ = [
     "barrier",
     "cancel",
     "configure",
+    "count_messages",
     "handler",
+    "list_messages",
+    "message_details",
     "message_status",
     "migrate",
     "schema",
@@ -50,7 +58,10 @@ __all__ = [
 send = blocking(_outbox.send)
 send_all = blocking(_outbox.send_all)
 send_once = blocking(_outbox.send_once)
-cancel = blocking(_outbox.cancel)
+cancel = blocking(_cancel.cancel)
 message_status = blocking(_status.message_status)
+message_details = blocking(_details.message_details)
+list_messages = blocking(_details.list_messages)
+count_messages = blocking(_details.count_messages)
 admit = blocking(_inbox.admit)
 migrate = blocking(_schema.migrate)

@@ -3,7 +3,7 @@
 import functools
 import json
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, fields, replace
 from datetime import timedelta
 from typing import Any, Literal, TypeVar
@@ -22,11 +22,14 @@ _ANSWER_TOPICS_MAX = 100
 MEMBERS_MAX = 1_000_000
 # Longer lists are split, so that each command is small and quickly applied.
 COMMAND_MEMBERS_MAX = 1000
+# A handler may pass on its continuation's headers, which include these.
+_OVERWRITTEN_HEADERS = ("sendoff-barrier", "sendoff-barrier-epoch", "sendoff-barrier-reason")
 
 # How an argument of PostgreSQL's functions is bound, if not as text.
 _JSON = "CAST(CAST(? AS text) AS jsonb)"
 _CASTS = {
     **dict.fromkeys(("members", "topics"), f"ARRAY(SELECT jsonb_array_elements_text({_JSON}))"),
+    "headers": _JSON,
     "state": _JSON,
     "result": _JSON,
     "deadline": "make_interval(secs => CAST(? AS integer))",
@@ -70,6 +73,7 @@ async def create(
     members: Iterable[Identifier],
     *,
     continue_with: str | None = None,
+    headers: Mapping[str, str] | None = None,
     state: Any = None,
     deadline: timedelta | None = None,
     on_deadline: Literal["mark", "continue"] = "mark",
@@ -87,7 +91,7 @@ async def create(
     """Creates a barrier, which sends a message to `continue_with` once its members are acknowledged.
 
     It becomes a member of `parent`, named by its id. With `answered_by`, its deadline waits only for earlier
-    messages of those topics.
+    messages of those topics. Only the continuation carries `headers`.
     """
     names = member_names(members)
     if parent is not None and (tenant or _values.name("parent", parent) == _values.name("barrier id", id)):
@@ -108,20 +112,22 @@ async def create(
     plan = {
         "members": names,
         "continue_with": None if continue_with is None else _values.topic("continuation topic", continue_with),
+        "headers": _continuation_headers(headers),
         "state": state,
         "on_deadline": on_deadline,
         "at_least": at_least,
         "counting": counting,
-        "first_failure_ends": _flag("first_failure_ends", first_failure_ends),
-        "sealed": _flag("sealed", sealed),
+        "first_failure_ends": _values.flag("first_failure_ends", first_failure_ends),
+        "sealed": _values.flag("sealed", sealed),
     }
     db = await writable(connection)
     if db.dialect == "postgres":
         if parent is not None:
             # A missing parent is refused before the child is written.
             await extend(db, "add", parent, [])
+        function = "create_with_headers" if plan["headers"] else "create"
         created = await _call(
-            db, Created, "create", id, tenant, **plan, deadline=seconds, strict=_flag("strict", strict)
+            db, Created, function, id, tenant, **plan, deadline=seconds, strict=_values.flag("strict", strict)
         )
         if created.existing and not _nests_existing:
             return created
@@ -167,7 +173,7 @@ async def ack(
     """
     if ok is None and error is not None:
         _warn_of_missing_ok()
-    succeeded = _flag("ok", error is None if ok is None else ok)
+    succeeded = _values.flag("ok", error is None if ok is None else ok)
     [name] = member_names([member])
     db = await writable(connection)
     outcome = _outcome.success(error, result) if succeeded else _outcome.failure(error, result, db.dialect)
@@ -200,7 +206,7 @@ async def cancel(connection: Any, /, id: Identifier, *, tenant: str = "", abort:
 
     With `abort`, the running handlers' `context.cancelled` is set too.
     """
-    return await _change(connection, "abort" if _flag("abort", abort) else "cancel", id, tenant)
+    return await _change(connection, "abort" if _values.flag("abort", abort) else "cancel", id, tenant)
 
 
 async def _change(
@@ -233,10 +239,18 @@ def member_names(members: Iterable[Identifier]) -> list[str]:
     return names
 
 
-def _flag(what: str, value: object) -> bool:
-    if not isinstance(value, bool):
-        raise InvalidInput(f"{what} must be a bool, not {type(value).__name__}")
-    return value
+def _continuation_headers(headers: Mapping[str, str] | None) -> dict[str, str] | None:
+    """Returns None if there are none, because older schemas and relays refuse even an empty set."""
+    if not isinstance(headers, Mapping | None):
+        raise InvalidInput(f"the headers must be a mapping, not {type(headers).__name__}")
+    if not headers:
+        return None
+
+    _values.check_headers(headers)
+    for name in headers:
+        if name.lower().startswith("sendoff-") and name.lower() not in _OVERWRITTEN_HEADERS:
+            raise InvalidInput(f"the header {name} is reserved")
+    return dict(headers)
 
 
 def _given(arguments: dict[str, Any]) -> dict[str, Any]:

@@ -73,6 +73,16 @@ class Message:
             raise undecodable("the body is not JSON") from None
 
 
+def stored_headers(stored: str | bytes | None) -> dict[str, str]:
+    """A row inserted with SQL may have other scalars as header values, which the relay converts like this."""
+    pairs = _json.loads(stored or "{}").items()
+    return {name: value if isinstance(value, str) else _json.dumps(value) for name, value in pairs if value is not None}
+
+
+def stored_body(stored: str | bytes | memoryview | None) -> bytes:
+    return stored.encode() if isinstance(stored, str) else bytes(stored or b"")
+
+
 def new_id() -> str:
     """A UUIDv7. Ids that grow with time keep the index of message ids compact."""
     random = int.from_bytes(os.urandom(10), "big") & ~(0xF << 76 | 0b11 << 62)

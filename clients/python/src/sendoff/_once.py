@@ -97,6 +97,9 @@ class Attempt:
     def calling(self) -> None:
         """Runs before each call of the handler."""
 
+    async def keep_results(self, db: Database, applied: Sequence[Message]) -> None:
+        """Runs after the claims were checked, and just before the commit."""
+
     def failed_after_commit(self, consumer: str, first: Message, error: BaseException) -> None:
         log.error(
             "consumer %s: the transaction of message %r from %r is applied, but failed after its commit; "
@@ -147,6 +150,7 @@ class Consumer:
             attempt.failed_after_commit(self.name, messages[0], late)
 
     async def _apply_new(self, connection: Any, db: Database, messages: Sequence[Message], attempt: Attempt) -> None:
+        applied = []
         for message in messages:
             claims = attempt.claims if message is messages[-1] else ()
             if not await record(await writable(db.connection), self.name, message.source, message.id):
@@ -158,6 +162,9 @@ class Consumer:
                 await call(self._apply, given, message)
             if self._after:
                 await self._after(db, message)
+            applied.append(message)
+
+        await attempt.keep_results(db, applied)
 
 
 class StrictStack(AsyncExitStack):

@@ -1,17 +1,14 @@
-"""Sends and cancels in the caller's transaction."""
+"""Sends in the caller's transaction."""
 
-import json as _json
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
 from datetime import datetime, timedelta
 from itertools import chain
-from typing import Any
+from typing import Any, NoReturn
 
 from . import _hints, _values
 from ._drivers import Database, Row, mysql_code, writable
 from ._errors import InvalidInput
-from ._message import BATCH_HEADER, UNSET, Message, build, command
-from ._settings import settings
+from ._message import UNSET, Message, build
 from ._spans import sending
 from ._values import EPOCH, MICROSECOND, Identifier
 
@@ -20,12 +17,6 @@ NOW = {
     "mysql": "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))",
     "sqlite": "round((julianday('now') - 2440587.5) * 86400000) * 1000",
 }
-# After a counter was set back, the key's seq may belong to another message.
-_BY_KEY = "seq = (SELECT seq FROM sendoff_message_key WHERE id = ? AND source = ?) AND id = ? AND source = ?"
-_HAS_NO_TRIGGER = (
-    "SELECT 1 FROM information_schema.statistics WHERE table_schema = DATABASE() "
-    "AND table_name = 'sendoff_outbox' AND index_name = 'sendoff_unique_id'"
-)
 _DEFAULTS = {"json": UNSET, **dict.fromkeys(("key", "body", "headers", "id", "source", "due_at", "delay"))}
 # SQLite and asyncpg take 32,766 parameters, and a row has 7.
 _ROWS_MAX = 32766 // 7
@@ -39,7 +30,7 @@ async def send(
     connection: Any,
     /,
     topic: str,
-    *,
+    *misplaced: NoReturn,
     key: Identifier | None = None,
     json: Any = UNSET,
     body: bytes | str | None = None,
@@ -53,12 +44,21 @@ async def send(
 
     Once that commits, the message is delivered at least once, in order among those with the same `key`.
     """
+    refuse_positional_payload(misplaced)
     due_at = _values.due_time(due_at, delay)
     message = build(topic, key=key, json=json, body=body, headers=headers, id=id, source=source, due_at=due_at)
     db = await writable(connection)
     with sending(db, [message]):
         await insert(db, message)
     return message.id
+
+
+def refuse_positional_payload(misplaced: tuple[object, ...]) -> None:
+    """Python's own error would only count the arguments."""
+    if misplaced:
+        raise TypeError(
+            "pass the payload by keyword, as json=... or body=...; no positional argument follows the topic"
+        )
 
 
 async def send_all(connection: Any, /, messages: Iterable[Mapping[str, Any]]) -> list[str]:
@@ -84,7 +84,7 @@ async def send_once(
     connection: Any,
     /,
     topic: str,
-    *,
+    *misplaced: NoReturn,
     id: Identifier,
     key: Identifier | None = None,
     json: Any = UNSET,
@@ -95,6 +95,7 @@ async def send_once(
     delay: timedelta | None = None,
 ) -> bool:
     """Like `send`, but returns false if the source has already used this id. The transaction stays usable."""
+    refuse_positional_payload(misplaced)
     id, due_at = _values.name("id", id), _values.due_time(due_at, delay)
     message = build(topic, key=key, json=json, body=body, headers=headers, id=id, source=source, due_at=due_at)
     db = await writable(connection)
@@ -166,42 +167,3 @@ async def lock_for_writing(db: Database) -> None:
     """A SQLite transaction that begins with a read cannot wait for the write lock."""
     if db.dialect == "sqlite":
         await db.execute("DELETE FROM sendoff_outbox WHERE 0")
-
-
-async def cancel(connection: Any, /, id: Identifier, *, source: str | None = None) -> bool:
-    """Cancels a delayed message if the connection's transaction commits.
-
-    Returns false if there is no such message, or if it is due and may already be in flight.
-    """
-    name = (_values.name("id", id), settings.source if source is None else _values.name("source", source))
-    db = await writable(connection)
-    if db.dialect == "postgres":
-        [(cancelled,)] = await db.query(f"SELECT {db.name('cancel')}(CAST(? AS text), CAST(? AS text))", *name)
-        return bool(cancelled)
-    is_delayed = f"due_at > {NOW[db.dialect]} AND substr(topic, 1, 9) <> '$sendoff.'"
-    if db.dialect == "sqlite":
-        row = f"sendoff_outbox WHERE {_BY_KEY} AND {is_delayed}"
-        await lock_for_writing(db)
-        headers = await db.query(f"SELECT headers FROM {row}", *name, *name)
-        return await _cancelled(db, name[0], headers, await db.execute(f"DELETE FROM {row}", *name, *name))
-    # Looking first avoids a gap lock, which would block other senders.
-    found = await db.query(f"SELECT seq FROM sendoff_outbox WHERE {_BY_KEY} AND {is_delayed}", *name, *name)
-    if not found and await db.query(_HAS_NO_TRIGGER):
-        found = await db.query(f"SELECT seq FROM sendoff_outbox WHERE id = ? AND source = ? AND {is_delayed}", *name)
-    if not found:
-        return False
-    # The DELETE reads the clock before it waits for a lock.
-    headers = await db.query("SELECT headers FROM sendoff_outbox WHERE seq = ? FOR UPDATE", *found[0])
-    deleted = await db.execute(f"DELETE FROM sendoff_outbox WHERE seq = ? AND {is_delayed}", *found[0])
-    return await _cancelled(db, name[0], headers, deleted)
-
-
-async def _cancelled(db: Database, id: str, headers: list[Row], deleted: int) -> bool:
-    """Fails the message's member, if it was in a batch."""
-    reports = []
-    # Another program may have stored any headers.
-    with suppress(ValueError, LookupError, TypeError):
-        reports = [command("report", _json.loads(headers[0][0])[BATCH_HEADER], members=[id], error="cancelled")]
-    if deleted == 1 and reports:
-        await insert(db, *reports)
-    return deleted == 1

@@ -3,12 +3,12 @@
 import asyncio
 from collections.abc import Mapping
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, TypedDict
+from typing import TYPE_CHECKING, Any, NoReturn, TypedDict
 
 from ._drivers import database, run
 from ._errors import SendoffError
 from ._once import StrictStack
-from ._outbox import build_from, insert
+from ._outbox import build_from, insert, refuse_positional_payload
 from ._own_connection import own_connection
 from ._spans import sending
 from ._values import Identifier
@@ -35,16 +35,20 @@ class SendOptions(TypedDict, total=False):
     delay: timedelta | None
 
 
-def send_in_own_transaction(pool: Any, /, topic: str, **options: "Unpack[SendOptions]") -> str:
+def send_in_own_transaction(pool: Any, /, topic: str, *misplaced: NoReturn, **options: "Unpack[SendOptions]") -> str:
     """Begins a transaction, sends a message and commits. Returns the message's id.
 
     `pool` is what a `Worker` takes, or Django's connection. The message does not roll back with your other writes.
     """
+    refuse_positional_payload(misplaced)
     return run(_send(pool, topic, options, is_async=False))
 
 
-async def async_send_in_own_transaction(pool: Any, /, topic: str, **options: "Unpack[SendOptions]") -> str:
+async def async_send_in_own_transaction(
+    pool: Any, /, topic: str, *misplaced: NoReturn, **options: "Unpack[SendOptions]"
+) -> str:
     """The asynchronous version of `sendoff.send_in_own_transaction`."""
+    refuse_positional_payload(misplaced)
     try:
         # The pools of asyncpg and aiomysql would wait for the caller's connection forever.
         return await asyncio.wait_for(_send(pool, topic, options, is_async=True), _WAIT_SECONDS_MAX)

@@ -1,13 +1,12 @@
 """Reads what has become of a message. The query has all the rules."""
 
 from dataclasses import dataclass
-from functools import cache
-from importlib.resources import files
 from typing import Any
 
 from . import _values
-from ._drivers import Dialect, database, decode
+from ._drivers import database, decode
 from ._errors import InvalidInput
+from ._queries import query_file
 from ._settings import settings
 from ._values import Identifier
 
@@ -37,20 +36,16 @@ async def message_status(connection: Any, /, id: Identifier, *, source: str | No
     source = settings.source if source is None else _values.name("source", source)
     db = await database(connection)
 
-    try:
-        id = _values.text("id", id, 255)
-    except InvalidInput:
-        if not isinstance(id, Identifier):
-            raise
-        # The id may come from a URL.
+    stored_id = storable_id(id)
+    if stored_id is None:
         return MessageStatus("unknown", 0, None, [])
 
     if db.dialect == "postgres":
         function = f"{db.name('outbox_message_status')}(CAST(? AS text), CAST(? AS text))"
         sql = f"SELECT subscriber, state, attempts, error FROM {function}"
     else:
-        sql = _query(db.dialect)
-    rows = await db.query(sql, *[id, source] * (sql.count("?") // 2))
+        sql = query_file("message-status", db.dialect)
+    rows = await db.query(sql, *[stored_id, source] * (sql.count("?") // 2))
 
     statuses = [
         DeliveryStatus(decode(subscriber), decode(state), int(attempts), decode(error))
@@ -60,6 +55,11 @@ async def message_status(connection: Any, /, id: Identifier, *, source: str | No
     return MessageStatus(first.state, first.attempts, first.error, [status for status in statuses if status.subscriber])
 
 
-@cache
-def _query(dialect: Dialect) -> str:
-    return (files("sendoff") / "sql" / "queries" / f"message-status.{dialect}.sql").read_text(encoding="utf-8")
+def storable_id(id: Identifier) -> str | None:
+    """Returns None for an id that no message can have. That is no error, because the id may come from a URL."""
+    try:
+        return _values.text("id", id, 255)
+    except InvalidInput:
+        if not isinstance(id, Identifier):
+            raise
+        return None

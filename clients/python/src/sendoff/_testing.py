@@ -1,20 +1,27 @@
 """Reads and empties Sendoff's tables for an application's tests."""
 
-import json
 from typing import Any
 
 from . import _progress
 from ._drivers import Database, database, decode
-from ._message import Message
+from ._message import Message, stored_body, stored_headers
 from ._schema import has_table
 from ._topics import compile_patterns
-from ._values import EPOCH, MICROSECOND, RESERVED_PREFIX
+from ._values import RESERVED_PREFIX, optional_instant
 
 _INBOX_TABLES = ["inbox", "inbox_claim", "inbox_quarantine"]
 _TABLES = ["outbox", "message_key", *_INBOX_TABLES, "barrier_evidence", "barrier_member", "barrier"]
 _MORE_TABLES = {"postgres": [], "mysql": ["blocker", "barrier_lock", "barrier_state"], "sqlite": ["barrier_group"]}
-# The schema of 0.1.3 lacks these.
-_NEWER_TABLES = ["outbox_fanned_out", "outbox_delivery", "outbox_outcome", "outbox_activity", "barrier_result"]
+# Older schemas lack these.
+_NEWER_TABLES = [
+    "outbox_fanned_out",
+    "outbox_delivery",
+    "outbox_outcome",
+    "outbox_activity",
+    "outbox_abort",
+    "outbox_result",
+    "barrier_result",
+]
 
 
 async def sent(connection: Any, /, topic: str | None = None) -> list[Message]:
@@ -37,16 +44,14 @@ async def outbox(db: Database, condition: str = "1 = 1") -> dict[int, Message]:
 
 
 def _message(id: Any, source: Any, topic: Any, key: Any, headers: Any, body: Any, due_at: int | None) -> Message:
-    # A row inserted with SQL may have other scalars as header values, which the relay converts like this.
-    pairs = json.loads(headers or "{}").items()
     return Message(
         id=decode(id),
         source=decode(source),
         topic=decode(topic),
         key=decode(key),
-        headers={name: v if isinstance(v, str) else json.dumps(v) for name, v in pairs if v is not None},
-        body=body.encode() if isinstance(body, str) else bytes(body or b""),
-        due_at=None if due_at is None else EPOCH + due_at * MICROSECOND,
+        headers=stored_headers(headers),
+        body=stored_body(body),
+        due_at=optional_instant(due_at),
     )
 
 

@@ -9,6 +9,7 @@ from ._settings import settings
 _ADVICE = "Sendoff's tables are missing; run `sendoff migrate`, sendoff.migrate() or Django's `manage.py migrate`"
 _MISSING = (
     r"""no such table: sendoff_|\.sendoff_\w+' doesn't exist|(relation|schema) "{schema}(\.\w+)?" does not exist"""
+    r"|function {schema}\.\w+\(.*\) does not exist"
 )
 
 

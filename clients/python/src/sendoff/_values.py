@@ -7,7 +7,7 @@ from dataclasses import fields, is_dataclass
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import Enum
-from typing import Any
+from typing import Any, SupportsInt
 from uuid import UUID
 
 from . import _pydantic
@@ -84,6 +84,21 @@ def duration(what: str, value: object) -> timedelta:
     if not isinstance(value, timedelta):
         raise InvalidInput(f"the {what} must be a timedelta, not {type(value).__name__}")
     return value
+
+
+def flag(what: str, value: object) -> bool:
+    if not isinstance(value, bool):
+        raise InvalidInput(f"{what} must be a bool, not {type(value).__name__}")
+    return value
+
+
+def instant(microseconds: SupportsInt) -> datetime:
+    """Converts a stored time. MySQL returns some of them as decimals."""
+    return EPOCH + int(microseconds) * MICROSECOND
+
+
+def optional_instant(microseconds: SupportsInt | None) -> datetime | None:
+    return None if microseconds is None else instant(microseconds)
 
 
 def count(what: str, value: object, most: int) -> int:

@@ -52,7 +52,7 @@ class Worker(blocking.Worker):
     @contextmanager
     def _message_scope(self) -> Iterator[None]:
         """A hook may choose a tenant, so nothing that its message puts in `g` may reach the next one."""
-        if not (self.around or self.around_transaction):
+        if not self._has_hooks:
             yield
             return
 

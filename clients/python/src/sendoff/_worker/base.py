@@ -4,7 +4,7 @@ import os
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, nullcontext, suppress
 from datetime import datetime, timedelta, tzinfo
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, overload
 
 from .._calls import check_runs
 from .._drivers import Database
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 Function = TypeVar("Function", bound=Handler)
 
 STOP_TIMEOUT = timedelta(seconds=30)
+_TIMES_BY_KEYWORD = "pass a schedule's times by keyword, as cron=... or every=...; only its handler may follow its name"
 
 
 class BaseWorker:
@@ -119,7 +120,7 @@ class BaseWorker:
         self,
         name: str,
         handler: Handler | None = None,
-        *,
+        *misplaced: NoReturn,
         cron: str | None = None,
         zone: str | tzinfo | None = None,
         every: timedelta | None = None,
@@ -130,6 +131,11 @@ class BaseWorker:
         Give `cron`, whose `zone` defaults to UTC, or `every`. With `period_max`, an outage is worked off in ticks
         that each cover at most that long. The rest is as for `subscribe`.
         """
+        if misplaced:
+            raise TypeError(_TIMES_BY_KEYWORD)
+        if isinstance(handler, str | timedelta):
+            raise InvalidInput(_TIMES_BY_KEYWORD)
+
         return self._add(name, [], handler, options, timing(cron, zone, every))
 
     def _add(
@@ -155,6 +161,10 @@ class BaseWorker:
         if not callable(handler):
             raise InvalidInput(f"the handler must be a function, not {type(handler).__name__}")
         return check_runs(handler)
+
+    @property
+    def _has_hooks(self) -> bool:
+        return bool(self.around or self.around_transaction)
 
     def _hooks(self) -> Hooks:
         return Hooks(self.around, self.around_transaction)

@@ -18,7 +18,7 @@ Path = str | os.PathLike[str]
 _VERSION_SECONDS_MAX = 10
 _RUN_SECONDS_MAX = 30
 # The release that added each protocol.
-_FIRST_VERSIONS = {2: (0, 1, 4), 3: (0, 1, 5), 4: (0, 1, 6)}
+_FIRST_VERSIONS = {2: (0, 1, 4), 3: (0, 1, 5), 4: (0, 1, 6), 5: (0, 1, 7)}
 _ADVICE = "install the sendoff-cli wheel of this client's version (it is not on PyPI), or set SENDOFF_BINARY"
 
 

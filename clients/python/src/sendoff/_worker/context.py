@@ -5,6 +5,7 @@ import types
 from collections.abc import Callable, Coroutine, Generator
 from contextvars import ContextVar, copy_context
 from dataclasses import dataclass, field
+from datetime import datetime
 from typing import Any
 
 from .. import _outcome, _spans
@@ -23,14 +24,16 @@ class Context:
     attempt: int = 1
     is_last_attempt: bool = False
     # Set at the timeout, or when the worker stops waiting. A task is also cancelled.
-    # An abort of the message's batch only sets this event, and leaves the transaction open.
+    # An abort of the message or its batch only sets this event, and leaves the transaction open.
     cancelled: threading.Event = field(default_factory=threading.Event, repr=False)
     # For `on_give_up`: why the message was quarantined, its last error, and how many attempts failed.
     reason: str | None = None
     error: str | None = field(default=None, repr=False)
     attempts: int = 0
+    # When the message was sent, by the database's clock. It is None in `run_tick`, and with a binary before 0.1.7.
+    sent_at: datetime | None = field(default=None, kw_only=True)
     _transact: Callable[[Work], Any] | None = field(default=None, repr=False)
-    # JSON, for the member.
+    # As JSON.
     _result: str | None = field(default=None, repr=False)
     _has_committed: bool = field(default=False, repr=False)
 
@@ -40,11 +43,14 @@ class Context:
         return self.message.headers.get(BATCH_HEADER)
 
     def set_result(self, result: object) -> None:
-        """Sets the member's result, which commits with this attempt. Outside a batch it is dropped."""
+        """Sets the message's result, which counts if this attempt succeeds. In `on_give_up` it is dropped.
+
+        `message_details` has it for as long as the outcome is kept, and so does a batch's member.
+        """
         if self._has_committed:
             raise InvalidInput("set the result before the handler's transaction ends")
         _outcome.success(None, result)
-        if self.batch and self.reason is None:
+        if self.reason is None:
             self._result = _outcome.checked_json("result", result).decode()
 
     @staticmethod

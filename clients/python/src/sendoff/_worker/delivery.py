@@ -5,11 +5,12 @@ import threading
 import time
 import traceback
 from base64 import b64decode
-from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from types import FrameType
 from typing import Any
 
+from .. import _queries
 from .._drivers import Database, resolve
 from .._errors import Reject, RetryAfter, SendoffError, verdict
 from .._log import log
@@ -17,6 +18,7 @@ from .._message import Message
 from .._once import Attempt, Enter
 from .._progress import Progress, Send
 from .._sockets import Server
+from .._values import optional_instant
 from . import read_only
 from .checks import is_disconnected, may_be_outage
 from .context import Context, give_up_reason, start_span
@@ -59,7 +61,7 @@ class Delivery(Attempt):
             Message(one["id"], one["source"], one["topic"], one["key"], one["headers"], b64decode(one["body"]))
             for one in line["messages"]
         ]
-        self.cancelled = threading.Event()
+        self._seqs = [one.get("seq") for one in line["messages"]]
         self._consumer = line.get("consumer", subscriber.name)
         self._contexts = [self._context(*pair) for pair in zip(self._messages, line["messages"], strict=True)]
         self._spans = [start_span(context, server) for context in self._contexts]
@@ -82,7 +84,18 @@ class Delivery(Attempt):
     def _context(self, message: Message, fields: Mapping[str, Any]) -> Context:
         attempt, why = (fields.get("attempt", 1), fields.get("last_attempt", False)), fields.get("give_up", {})
         give_up = why.get("reason"), why.get("error"), why.get("attempts", 0)
-        return Context(self.subscriber.name, message, *attempt, self.cancelled, *give_up)
+        sent_at = optional_instant(fields.get("sent_at_us"))
+        return Context(self.subscriber.name, message, *attempt, threading.Event(), *give_up, sent_at=sent_at)
+
+    def signal(self, seq: int | None = None) -> None:
+        """Sets `context.cancelled` for the message with this seq, or for all messages."""
+        for own_seq, context in zip(self._seqs, self._contexts, strict=True):
+            if seq in (None, own_seq):
+                context.cancelled.set()
+
+    @property
+    def _is_aborted(self) -> bool:
+        return not self.abandoned and any(context.cancelled.is_set() for context in self._contexts)
 
     def is_refused(self, running: Collection["Delivery"], limits: Limits) -> bool:
         """Answers if too many handlers hang. One message leaves room for others, and so does one subscriber."""
@@ -165,6 +178,18 @@ class Delivery(Attempt):
             self._failure = "failed"
             self._calls += 1
 
+    async def keep_results(self, db: Database, applied: Sequence[Message]) -> None:
+        for index, context in enumerate(self._contexts):
+            if (result := _storable_result(context)) is None or context.message not in applied:
+                continue
+
+            seq, claim = self.claims[index]
+            arguments: _queries.Arguments = {"seq": seq, "claim": claim, "result": result}
+            if db.dialect == "postgres":
+                await _queries.call_function(db, "delivery_keep_result", arguments)
+            else:
+                await db.execute(*_queries.statement(db, "keep-result", arguments))
+
     def failed_after_commit(self, consumer: str, first: Message, error: BaseException) -> None:
         super().failed_after_commit(consumer, first, error)
         self._error_after_commit = error
@@ -179,7 +204,7 @@ class Delivery(Attempt):
             if self.abandoned or self._answered or time.monotonic() < self.deadline:
                 return False
             self.abandoned = True
-        self.cancelled.set()
+        self.signal()
         self.session.cut()
 
         error = TimeoutError(f"the delivery did not finish within {self.subscriber.timeout:g} s")
@@ -204,7 +229,7 @@ class Delivery(Attempt):
             self._end_spans(TimeoutError() if has_timed_out else SendoffError())
         if has_timed_out:
             return False
-        self.cancelled.set()
+        self.signal()
         self.session.cut()
         first = self._messages[0]
         log.warning(
@@ -245,9 +270,15 @@ class Delivery(Attempt):
             self.failed_after_commit(self.subscriber.name, self._messages[0], error)
             error = None
         self._end_spans(error)
-        result = {"outcome": "applied"} if error is None else self._report(error, frames)
+        result = self._success() if error is None else self._report(error, frames)
         self._record_progress(error)
         self._send({"type": "result", "id": self._id, **result})
+
+    def _success(self) -> Mapping[str, object]:
+        """If no transaction has stored the handler's result, the relay does."""
+        has_committed = self._db is not None and self._db.committed
+        result = None if self.subscriber.transaction or has_committed else _storable_result(self._contexts[0])
+        return {"outcome": "applied"} if result is None else {"outcome": "applied", "result": result}
 
     def _record_progress(self, error: BaseException | None) -> None:
         # A hook, or a transaction of the handler's own, announces the same call again.
@@ -255,12 +286,12 @@ class Delivery(Attempt):
 
         if self._error_after_commit is not None:
             self._progress.failed(self._error_after_commit)
-        elif error is not None and self._failure != "unavailable" and not self._ends_member(error):
+        elif error is not None and self._failure != "unavailable" and not self._is_final_and_expected(error):
             self._progress.failed(error)
 
-    def _ends_member(self, error: BaseException) -> bool:
-        is_aborted = self.cancelled.is_set() and not self.abandoned
-        return is_aborted or any(context.batch and give_up_reason(context, error) for context in self._contexts)
+    def _is_final_and_expected(self, error: BaseException) -> bool:
+        """A drain does not raise the error of an aborted handler, or that of a member that has failed for good."""
+        return self._is_aborted or any(context.batch and give_up_reason(context, error) for context in self._contexts)
 
     def _end_spans(self, error: BaseException | None) -> None:
         for span in self._spans:
@@ -283,7 +314,7 @@ class Delivery(Attempt):
         first = self._messages[0]
         others = f" and {len(self._messages) - 1} more" if len(self._messages) > 1 else ""
         log.write(
-            logging.ERROR if outcome == "failed" else logging.WARNING,
+            logging.ERROR if outcome == "failed" and not self._is_aborted else logging.WARNING,
             "subscriber %s could not handle message %r from %r%s (%s)",
             *(self.subscriber.name, first.id, first.source, others, outcome),
             exc_info=error,
@@ -296,6 +327,11 @@ class Delivery(Attempt):
             "detail": detail(error),
             "stack": stack[:_STACK_MAX],
         }
+
+
+def _storable_result(context: Context) -> str | None:
+    """A binary that does not send the message's time has no table for results."""
+    return None if context.sent_at is None else context._result
 
 
 def _lacks_connection(running: Collection[Delivery], limits: Limits, *, has_hung: bool) -> bool:

@@ -24,7 +24,7 @@ from .context import Context, give_up_reason, isolated, start_span
 from .handling import Handling, Resources
 from .latest import superseded
 from .nesting import is_inside_transaction, savepoint
-from .records import Ending, Endings
+from .records import CANCELLED, Ending, Endings
 from .subscriber import Subscriber
 from .summary import summary
 
@@ -96,6 +96,7 @@ class _Drain(Attempt):
         self.worker_calls = 0
         self._has_called = False
         self._has_waited = False
+        self._has_details = False
         self._setup = setup
         self._attempt = _values.count("attempt", attempt, 2**31 - 1)
         self._connection = connection
@@ -184,6 +185,7 @@ class _Drain(Attempt):
         async with self._step() as db:
             due = await outbox(db, f"quarantined_at IS NULL AND (due_at IS NULL OR due_at <= {NOW[db.dialect]})")
             endings = await records.already_admitted(db, subscribers) if due else {}
+            endings = await self._apply_aborts(db) | endings
         progressed = await self._run_barrier_tasks(due)
 
         waiting = {seq: message for seq, message in due.items() if not _is_internal(message)}
@@ -200,6 +202,18 @@ class _Drain(Attempt):
                 await self._handle(seq, message, matching, endings)
                 progressed = True
         return progressed
+
+    async def _apply_aborts(self, db: Database) -> Endings:
+        """Returns the deliveries to skip. They are needed early, because an aborted message supersedes nothing."""
+        self._has_details = self._has_details or await records.has_details(db)
+        if not self._has_details:
+            return {}
+
+        subscribers = self._setup.subscribers
+        # A started worker does this itself.
+        if self._setup.progress is None:
+            await records.skip_deleted_messages(db, subscribers)
+        return {(seq, one.name): CANCELLED for seq in await records.aborted_messages(db) for one in subscribers}
 
     def _is_stale(self, seq: int, message: Message) -> bool:
         """The snapshot of a test's transaction still shows the messages that a started worker has taken since."""
@@ -232,12 +246,10 @@ class _Drain(Attempt):
                 )
 
     async def _handle(self, seq: int, message: Message, subscribers: Sequence[Subscriber], known: Endings) -> None:
-        batch = None
-        is_cancelled = False
-        if message.headers.get(BATCH_HEADER):
-            async with self._step() as db:
-                batch = await membership.batch_of(db, message)
-                is_cancelled = batch is not None and await membership.is_cancelled(db, batch)
+        async with self._step() as db:
+            start = await records.read_start(db, seq, self._has_details)
+            batch = await membership.batch_of(db, message)
+            is_cancelled = start.is_aborted or (batch is not None and await membership.is_cancelled(db, batch))
         headers = {name: value for name, value in message.headers.items() if batch or name != BATCH_HEADER}
 
         endings: dict[str, Ending] = {}
@@ -246,20 +258,28 @@ class _Drain(Attempt):
             if (seq, name) in known:
                 endings[name] = known[seq, name]
             elif is_cancelled:
-                endings[name] = Ending("skipped", reason="cancelled")
+                endings[name] = CANCELLED
             else:
                 attempts_max = subscriber.attempts_max or (_MEMBER_ATTEMPTS_MAX if batch else None)
                 is_last = attempts_max is not None and self._attempt >= attempts_max
-                context = Context(name, replace(message, headers=dict(headers), due_at=None), self._attempt, is_last)
+                delivered = replace(message, headers=dict(headers), due_at=None)
+                context = Context(name, delivered, self._attempt, is_last, sent_at=start.sent_at)
                 endings[name] = await self._call(subscriber, name, context)
+                await self._record_result(seq, context, endings[name])
 
         async with self._step() as db:
-            await records.record_outcomes(db, seq, endings)
+            await records.record_outcomes(db, seq, endings, start, self._has_details)
             await records.delete_message(db, seq)
             if batch:
                 error = next((ending.member_error for ending in endings.values() if ending.reason), None)
                 await insert(db, command("report", batch, members=[message.id], error=error))
         self._ended.add(seq)
+
+    async def _record_result(self, seq: int, context: Context, ending: Ending) -> None:
+        """It cannot wait for the outcomes, because the next subscriber's error would end the drain."""
+        if self._has_details and ending.outcome == "handled" and context._result is not None:
+            async with self._step() as db:
+                await records.record_result(db, seq, context.subscriber, context._result)
 
     async def _call(self, subscriber: Subscriber, consumer: str, context: Context) -> Ending:
         """Raises every error, except that of a member that has failed for good."""

@@ -100,19 +100,21 @@ class Handling:
             context._transact = None
         if self._failure is not None:
             raise self._failure
-        if context._result is not None and not self.has_committed:
+        # The relay stores any other message's result, so only a member needs a transaction for it.
+        if context.batch and context._result is not None and not self.has_committed:
             await self._transact(lambda _: None)
 
     async def _apply_once(self, apply: Callable[[Any, Message], object]) -> None:
         messages = [context.message for context in self.contexts]
-        consumer = self.subscriber.variant(self.consumer, apply, self._keep_result)
+        consumer = self.subscriber.variant(self.consumer, apply, self._keep_member_result)
         await consumer.apply_once(self.resources.enter, messages, self.attempt)
         self.has_committed, self._failure = True, None
         self.contexts[0]._has_committed = True
 
-    async def _keep_result(self, db: Database, message: Message) -> None:
-        if (result := self._context(message)._result) is not None:
-            await keep_result(db, self.subscriber.name, message, result)
+    async def _keep_member_result(self, db: Database, message: Message) -> None:
+        context = self._context(message)
+        if context.batch and context._result is not None:
+            await keep_result(db, self.subscriber.name, message, context._result)
 
     def _context(self, message: Message) -> Context:
         return next(one for one in self.contexts if one.message is message)

@@ -3,11 +3,13 @@
 import json
 import secrets
 from collections.abc import Mapping, Sequence
+from datetime import datetime
 from typing import Literal, NamedTuple
 
 from .._drivers import Database, Row, decode, mysql_code
 from .._outbox import NOW
 from .._schema import has_table
+from .._values import instant
 from .subscriber import Subscriber
 
 _MYSQL_DENIED_OR_MISSING = (1142, 1143, 1146)
@@ -28,6 +30,16 @@ class Ending(NamedTuple):
 # By a message's seq and a subscriber's name.
 Endings = dict[tuple[int, str], Ending]
 
+CANCELLED = Ending("skipped", reason="cancelled")
+
+
+class Start(NamedTuple):
+    """What a drain reads just before it handles a message."""
+
+    sent_at: datetime | None = None
+    now_microseconds: int | None = None
+    is_aborted: bool = False
+
 
 async def already_admitted(db: Database, subscribers: Sequence[Subscriber]) -> Endings:
     """Finds the outbox's messages in the inbox. A record that is older than its message is another message's."""
@@ -39,6 +51,31 @@ async def already_admitted(db: Database, subscribers: Sequence[Subscriber]) -> E
         (seq, decode(name)): Ending("duplicate", reason="duplicate") if is_older else Ending("handled")
         for seq, name, is_older in await _if_allowed(db, "SELECT", "inbox", sql)
     }
+
+
+async def has_details(db: Database) -> bool:
+    """Whether the schema has aborts, results and the further times of outcomes, which one migration added."""
+    return await has_table(db, db.name("outbox_abort"))
+
+
+async def aborted_messages(db: Database, condition: str = "1 = 1") -> set[int]:
+    """Returns the seqs of the aborted messages that are in the outbox."""
+    sql = (
+        f"SELECT o.seq FROM {db.name('outbox')} o JOIN {db.name('outbox_abort')} a "
+        f"ON a.id = o.id AND a.source = o.source AND a.sent_at = {_delivery_time(db)} WHERE {condition}"
+    )
+    return {seq for (seq,) in await _if_allowed(db, "SELECT", "outbox_abort", sql)}
+
+
+async def read_start(db: Database, seq: int, with_details: bool) -> Start:
+    is_message = f"o.seq = {int(seq)}"
+    times = f"{_microseconds(db, 'o.created_at')} AS sent_at, {_microseconds(db, NOW[db.dialect])} AS started_at"
+    rows = await db.query(f"SELECT {times} FROM {db.name('outbox')} o WHERE {is_message}")
+    if not rows:
+        return Start()
+
+    [(sent_at, now)] = rows
+    return Start(instant(sent_at), int(now), with_details and bool(await aborted_messages(db, is_message)))
 
 
 async def has_untried_deliveries(db: Database, subscribers: Sequence[Subscriber]) -> bool:
@@ -53,28 +90,89 @@ async def has_untried_deliveries(db: Database, subscribers: Sequence[Subscriber]
     return bool(await _if_allowed(db, "SELECT", "outbox_delivery", f"{sql} LIMIT 1"))
 
 
-async def record_outcomes(db: Database, seq: int, endings: Mapping[str, Ending]) -> None:
+async def record_outcomes(
+    db: Database, seq: int, endings: Mapping[str, Ending], start: Start, with_details: bool
+) -> None:
     """Call it while the message is in the outbox."""
-    is_postgres = db.dialect == "postgres"
-    names = f"id, source, topic, {'key' if is_postgres else '`key`'}"
-    text = "CAST(? AS text)" if is_postgres else "?"
-    times = f"{_microseconds(db, NOW[db.dialect])}, {_microseconds(db, 'created_at')}"
-
     for subscriber, ending in endings.items():
-        # PostgreSQL's workers take the next seq, and would wait for a test's transaction that has taken it too.
-        own_seq = -1 - secrets.randbits(52) if is_postgres else "NULL"
+        columns = {"sent_at": _delivery_time(db), "attempts": str(ending.failed_attempts)}
+        if with_details:
+            columns["created_at"] = f"CASE WHEN o.due_at > o.created_at THEN {_microseconds(db, 'o.created_at')} END"
+        if with_details and ending.outcome in ("handled", "discarded"):
+            columns["started_at"] = str(start.now_microseconds or "NULL")
+
         failures = json.dumps([{"error": ending.error}]) if ending.error else None
-        sql = (
-            f"INSERT INTO {db.name('outbox_outcome')} "
-            f"(seq, ended_at, sent_at, attempts, outcome, subscriber, failures, {names}) "
-            f"SELECT {own_seq}, {times}, {ending.failed_attempts}, {text}, {text}, {text}, {names} "
-            f"FROM {db.name('outbox')} WHERE seq = {int(seq)}"
-        )
-        await _if_allowed(db, "INSERT", "outbox_outcome", sql, ending.outcome, subscriber, failures)
+        texts = {"outcome": ending.outcome, "subscriber": subscriber, "failures": failures}
+        await _insert_outcome(db, columns, texts, f"{db.name('outbox')} o WHERE o.seq = {int(seq)}")
+
+
+async def record_result(db: Database, seq: int, subscriber: str, result: str) -> None:
+    """Call it while the message is in the outbox."""
+    times = f"{_delivery_time(db)}, {_microseconds(db, NOW[db.dialect])}"
+    sql = (
+        f"INSERT INTO {db.name('outbox_result')} (seq, id, source, sent_at, kept_at, subscriber, result) "
+        f"SELECT {_unused_seq()}, o.id, o.source, {times}, {_text(db)}, {_text(db)} "
+        f"FROM {db.name('outbox')} o WHERE o.seq = {int(seq)}"
+    )
+    await _if_allowed(db, "INSERT", "outbox_result", sql, subscriber, result)
+
+
+async def skip_deleted_messages(db: Database, subscribers: Sequence[Subscriber]) -> None:
+    """An abort deletes a delayed message, so its outcomes are made from the request."""
+    table = db.name("outbox_abort")
+    pending = f"SELECT id, source, sent_at, topic FROM {table} WHERE settled_at = 0 AND is_deleted = 1"
+
+    for id, source, sent_at, topic in await _if_allowed(db, "SELECT", "outbox_abort", pending):
+        names = [subscriber.name for subscriber in subscribers if subscriber.matches(decode(topic))]
+        if not names:
+            continue
+
+        is_request = f"id = {_text(db)} AND source = {_text(db)} AND sent_at = {int(sent_at)}"
+        columns = {"sent_at": "sent_at", "created_at": "created_at", "attempts": "0"}
+        for name in names:
+            texts = {"outcome": "skipped", "subscriber": name}
+            await _insert_outcome(db, columns, texts, f"{table} WHERE {is_request}", id, source)
+
+        settle = f"UPDATE {table} SET settled_at = {_microseconds(db, NOW[db.dialect])} WHERE {is_request}"
+        await _if_allowed(db, "UPDATE", "outbox_abort", settle, id, source)
+
+
+async def _insert_outcome(
+    db: Database, columns: Mapping[str, str], texts: Mapping[str, str | None], origin: str, *parameters: object
+) -> None:
+    """`columns` has SQL expressions, and `texts` has values. The message's names come from the row `origin`."""
+    is_postgres = db.dialect == "postgres"
+    expressions = {
+        "seq": str(_unused_seq()) if is_postgres else "NULL",
+        "ended_at": _microseconds(db, NOW[db.dialect]),
+        **{name: name for name in ("id", "source", "topic", "key" if is_postgres else "`key`")},
+        **columns,
+        **dict.fromkeys(texts, _text(db)),
+    }
+
+    sql = (
+        f"INSERT INTO {db.name('outbox_outcome')} ({', '.join(expressions)}) "
+        f"SELECT {', '.join(expressions.values())} FROM {origin}"
+    )
+    await _if_allowed(db, "INSERT", "outbox_outcome", sql, *texts.values(), *parameters)
 
 
 async def delete_message(db: Database, seq: int) -> None:
     await db.execute(f"DELETE FROM {db.name('outbox')} WHERE seq = {int(seq)}")
+
+
+def _unused_seq() -> int:
+    """Workers take the next seq, and would wait for a test's transaction that has taken it too."""
+    return -1 - secrets.randbits(52)
+
+
+def _delivery_time(db: Database) -> str:
+    """With the id and source, this time ties the message `o` to its abort, outcomes and results."""
+    return _microseconds(db, "CASE WHEN o.due_at > o.created_at THEN o.due_at ELSE o.created_at END")
+
+
+def _text(db: Database) -> str:
+    return "CAST(? AS text)" if db.dialect == "postgres" else "?"
 
 
 def _microseconds(db: Database, time: str) -> str:
@@ -87,7 +185,7 @@ def _names(subscribers: Sequence[Subscriber]) -> str:
 
 
 async def _if_allowed(
-    db: Database, privilege: Literal["SELECT", "INSERT"], table: str, sql: str, *parameters: object
+    db: Database, privilege: Literal["SELECT", "INSERT", "UPDATE"], table: str, sql: str, *parameters: object
 ) -> list[Row]:
     """A drain also works for a role without the privilege, and on an older schema without the table."""
     allowed = f"SELECT 1 WHERE has_table_privilege(to_regclass('{db.name(table)}'), '{privilege}')"

@@ -188,9 +188,9 @@ class Relay:
                 delivery = kind(subscriber, line, send, self._pool.server, self.progress)
                 self._deliveries[line["id"]] = delivery
                 self._runners[subscriber.transaction].deliver(delivery)
-            case "abort":
+            case "abort" | "abort_message":
                 if aborted := self._deliveries.get(line["id"]):
-                    aborted.cancelled.set()
+                    aborted.signal(line.get("seq"))
             case "turn":
                 if isinstance(waiting := self._deliveries.get(line["id"]), Call):
                     waiting.grant_turn()

@@ -20,7 +20,15 @@ TRANSACTION_MAX = timedelta(minutes=30)
 _DAY = timedelta(days=1)
 _MILLISECOND = timedelta(milliseconds=1)
 # The protocol that added each field.
-_PROTOCOLS = {"schedule": 3, "latest": 3, "wait_ms": 3, "continue_after_give_up": 3, "period_max_ms": 4, "broker": 4}
+_PROTOCOLS = {
+    "schedule": 3,
+    "latest": 3,
+    "wait_ms": 3,
+    "continue_after_give_up": 3,
+    "period_max_ms": 4,
+    "broker": 4,
+    "discard_after_ms": 5,
+}
 
 
 class Options(TypedDict, total=False):
@@ -34,6 +42,7 @@ class Options(TypedDict, total=False):
     backoff_max: timedelta | None
     on_give_up: Handler | None
     continue_after_give_up: bool
+    discard_after: timedelta | None
     latest: bool
     wait: timedelta | None
     broker: str | None
@@ -114,14 +123,18 @@ def _fields(options: Options) -> dict[str, int]:
 
 def _newer_fields(options: Options, schedule: Timing | None) -> dict[str, object]:
     """Returns only those in use, so that other workers still run on an older binary. The binary checks them."""
-    wait = options.get("wait")
-    period_max = options.get("period_max")
     fields = {
         "schedule": schedule,
         "broker": options.get("broker"),
         "latest": options.get("latest"),
-        "wait_ms": None if wait is None else _values.duration("wait", wait) // _MILLISECOND,
+        "wait_ms": _milliseconds(options, "wait"),
         "continue_after_give_up": options.get("continue_after_give_up"),
-        "period_max_ms": None if period_max is None else _values.duration("period_max", period_max) // _MILLISECOND,
+        "period_max_ms": _milliseconds(options, "period_max"),
+        "discard_after_ms": _milliseconds(options, "discard_after"),
     }
     return {name: value for name, value in fields.items() if value is not None and value is not False}
+
+
+def _milliseconds(options: Options, name: str) -> int | None:
+    value = options.get(name)
+    return None if value is None else _values.duration(name, value) // _MILLISECOND

@@ -25,6 +25,7 @@ _QUOTED_NAME = re.compile(r"'([A-Za-z_][\w.]*)'")
 _BYTES_PREFIX = re.compile(r"""(?<![\w'"])b(?=['"])""")
 _NAME_OR_REST = re.compile(r"""((?:relation|constraint|column|table) "[\w.]+")|(?<!\w)['"].*""")
 _ISSUES_MAX = 3
+_CLASS_PATH = "_sendoff_class_path"
 
 
 def summary(error: BaseException) -> str:
@@ -34,8 +35,22 @@ def summary(error: BaseException) -> str:
         cause = error.__cause__ if isinstance(error, NotInTransaction) else next(iter(members(error)), None)
         if cause is not None:
             line += f"; caused by {summary(cause)}"
-        return f"{type(error).__name__}: {line}"[:TEXT_MAX]
-    return type(error).__name__
+        return f"{_class_name(error)}: {line}"[:TEXT_MAX]
+    return _class_name(error)
+
+
+def qualify(error: BaseException) -> None:
+    """Makes the error's summary name the module of its class, so that a reader can import the class."""
+    if type(error).__module__ != "builtins":
+        vars(error)[_CLASS_PATH] = class_path(error)
+
+
+def class_path(error: BaseException) -> str:
+    return f"{type(error).__module__}.{type(error).__qualname__}"
+
+
+def _class_name(error: BaseException) -> str:
+    return str(vars(error).get(_CLASS_PATH, type(error).__name__))
 
 
 def until_quote(line: str) -> str:

@@ -1,8 +1,10 @@
 """The functions of `sendoff` for asynchronous connections."""
 
+from .._cancel import cancel
+from .._details import count_messages, list_messages, message_details
 from .._handler import async_handler as handler
 from .._inbox import admit
-from .._outbox import cancel, send, send_all, send_once
+from .._outbox import send, send_all, send_once
 from .._own_transaction import async_send_in_own_transaction as send_in_own_transaction
 from .._schema import migrate
 from .._status import message_status
@@ -14,7 +16,10 @@ __all__ = [
     "admit",
     "barrier",
     "cancel",
+    "count_messages",
     "handler",
+    "list_messages",
+    "message_details",
     "message_status",
     "migrate",
     "send",

@@ -87,10 +87,6 @@ class Worker(blocking.Worker):
 
         return apply
 
-    @property
-    def _has_hooks(self) -> bool:
-        return bool(self.around or self.around_transaction)
-
     def _hooks(self) -> Hooks:
         around, around_transaction = (
             hook and partial(self._on_live_connection, hook) for hook in (self.around, self.around_transaction)
