@@ -1,18 +1,19 @@
 """The backend for `django.tasks` does what it declares."""
 
+import pickle
 import re
 import threading
 from ast import literal_eval
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
 
 import drivers
 import pytest
-from asgiref.sync import sync_to_async
+from asgiref.sync import async_to_sync, sync_to_async
 from django.db import connections, transaction
-from django.tasks import task
-from django.tasks.exceptions import InvalidTask
+from django.tasks import task, task_backends
+from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskResultMismatch
 from django.tasks.signals import task_finished
 from django.test import override_settings
 from django.utils import timezone
@@ -42,15 +43,61 @@ def download():
     downloads.wait(drivers.PATIENCE_SECONDS)
 
 
+class Declined(Exception):
+    pass
+
+
+VALUES = {"none": None, "tuple": (1, b"b"), "object": object(), "nan": float("nan"), "large": "x" * 8192}
+may_charge = threading.Event()
+
+
+@task
+def give(name, padding=None):
+    return VALUES[name]
+
+
+@task
+def complete_early():
+    sendoff.Context.current().transaction(lambda _: None)
+    return 1
+
+
+@task(takes_context=True)
+def charge(context, amounts, succeeds_at=1):
+    assert may_charge.wait(drivers.PATIENCE_SECONDS)
+    if context.attempt < succeeds_at:
+        raise Declined("no funds")
+    return {"charged": amounts.pop()}
+
+
+def tenant_headers(result):
+    return {"tenant": f"shop-{result.args[0]}", "sendoff-task": "another"}
+
+
+def backend(**options):
+    options = {"attempts_max": 2, "backoff_first": timedelta(milliseconds=10), **options}
+    return override_settings(TASKS={"default": {"BACKEND": "sendoff.django.task_backend.Backend", "OPTIONS": options}})
+
+
+def refreshed(result, status):
+    eventually(lambda: result.refresh() or result.status == status)
+    return result
+
+
 @pytest.fixture
-def store(new_store, monkeypatch):
-    store = new_store("sqlite").prepare()
-    monkeypatch.setattr(worker, "using", drivers.Django("django", "sqlite").connect(store.url).alias)
+def dialect():
+    return "sqlite"
+
+
+@pytest.fixture
+def store(new_store, monkeypatch, dialect):
+    store = new_store(dialect).prepare()
+    monkeypatch.setattr(worker, "using", drivers.Django("django", dialect).connect(store.url).alias)
     monkeypatch.setattr(worker, "_subscribers", [])
 
-    options = {"attempts_max": 2, "backoff_first": timedelta(milliseconds=10)}
-    with override_settings(TASKS={"default": {"BACKEND": "sendoff.django.task_backend.Backend", "OPTIONS": options}}):
+    with backend():
         yield store
+    connections[worker.using].close()
 
 
 def test_tasks_commit_with_their_caller_and_apply_once(store):
@@ -77,8 +124,9 @@ def test_a_task_can_wait_but_has_no_priority_or_stored_result(store):
 
     with pytest.raises(InvalidTask):
         write.using(priority=1)
-    with pytest.raises(NotImplementedError):
+    with pytest.raises(NotImplementedError, match="keep_results"):
         result.refresh()
+    assert sendoff.message_details(store.connection, result.id).result is None
 
 
 def test_only_a_task_is_called(store, monkeypatch):
@@ -103,3 +151,114 @@ def test_the_manuals_setting_runs_downloads_beside_requests_without_a_warning(st
         eventually(lambda: not store.query(f"SELECT 1 FROM {store.unfinished}"))
 
     assert [record.message for record in caplog.records if record.levelname != "INFO"] == []
+
+
+@pytest.mark.parametrize("in_transaction", [True, False])
+@pytest.mark.parametrize("dialect", ["postgres", "mysql"])
+def test_a_result_follows_its_task(store, in_transaction):
+    may_charge.clear()
+    with backend(keep_results=True, transaction=in_transaction):
+        enqueued = charge.enqueue([5], succeeds_at=2)
+        result = charge.get_result(enqueued.id)
+        assert result == enqueued
+
+        with worker:
+            refreshed(result, "RUNNING")
+            assert (result.attempts, result.errors, result.finished_at) == (1, [], None)
+            may_charge.set()
+            refreshed(enqueued, "SUCCESSFUL")
+            failed = refreshed(charge.enqueue([6], succeeds_at=3), "FAILED")
+
+        result = async_to_sync(charge.aget_result)(enqueued.id)
+        assert (result.args, result.kwargs, result.attempts) == ([[5]], {"succeeds_at": 2}, 2)
+        assert result.return_value == enqueued.return_value == {"charged": 5}
+        assert result.enqueued_at < result.started_at <= result.last_attempted_at <= result.finished_at
+
+        [error] = failed.errors
+        assert (error.exception_class, failed.attempts) == (Declined, 2)
+        assert error.traceback.endswith("Declined: no funds")
+        assert failed.started_at <= failed.finished_at
+        assert charge.get_result(failed.id).args == [[6]]
+
+
+def test_a_value_that_cannot_be_stored_does_not_fail_its_task(store):
+    with backend(keep_results=True, transaction=False):
+        results = {name: give.enqueue(name) for name in VALUES} | {"early": complete_early.enqueue()}
+        padded = give.enqueue("tuple", padding="x" * 8192)
+        worker.drain()
+        results = {name: task_backends["default"].get_result(result.id) for name, result in results.items()}
+
+        assert {result.status for result in results.values()} == {"SUCCESSFUL"}
+        assert (results.pop("none").return_value, results.pop("tuple").return_value) == (None, [1, "b"])
+        assert results["large"].args == ["large"]
+        for result in results.values():
+            with pytest.raises(ValueError, match="could not be stored"):
+                _ = pickle.loads(pickle.dumps(result)).return_value
+
+        padded = give.get_result(padded.id)
+        assert (padded.args, padded.kwargs, padded.return_value) == ([], {}, [1, "b"])
+
+
+def test_only_a_task_whose_call_is_kept_has_a_result(store):
+    before_option = give.enqueue("none")
+    worker.drain()
+
+    with backend(keep_results=True):
+        run_after = timezone.now() + timedelta(hours=1)
+        delayed = give.using(run_after=run_after).enqueue("none")
+        assert (give.get_result(delayed.id).status, give.get_result(delayed.id).task.run_after) == ("READY", run_after)
+        with pytest.raises(TaskResultMismatch):
+            write.get_result(delayed.id)
+
+        with transaction.atomic(worker.using):
+            assert sendoff.cancel(connections[worker.using], delayed.id, abort=True)
+            other = sendoff.send(connections[worker.using], "t", json={})
+        for id in (before_option.id, delayed.id, other, "unknown", "x" * 300):
+            with pytest.raises(TaskResultDoesNotExist):
+                give.get_result(id)
+
+
+def test_a_results_times_are_local_without_time_zones(store):
+    with backend(keep_results=True), override_settings(USE_TZ=False, TIME_ZONE="Asia/Tokyo"):
+        result = give.enqueue("none")
+        worker.drain()
+        result.refresh()
+        assert abs(result.finished_at - result.enqueued_at) < timedelta(hours=1)
+
+
+@pytest.mark.parametrize("option", [tenant_headers, f"{__name__}.tenant_headers"], ids=["function", "path"])
+def test_a_hook_reads_a_tasks_headers(store, monkeypatch, option):
+    seen = []
+
+    @contextmanager
+    def choose_tenant(context):
+        seen.append((context.message.headers["tenant"], context.message.headers["sendoff-task"]))
+        yield
+
+    monkeypatch.setattr(worker, "around_transaction", choose_tenant)
+    with backend(headers=option):
+        write.enqueue(7)
+        worker.drain()
+    assert (seen, store.effects()) == ([("shop-7", f"{__name__}.write")], [7])
+
+
+@pytest.mark.parametrize("option", [{"tenant": "a"}, lambda _: "a", lambda _: {"tenant": 1}])
+def test_bad_headers_enqueue_nothing(store, option):
+    with backend(headers=option), pytest.raises(sendoff.InvalidInput, match="header"):
+        write.enqueue(1)
+    assert sendoff.testing.sent(store.connection) == []
+
+
+def test_the_body_is_that_of_the_first_release(store):
+    """Release 0.1.6 sends this body without a header, and its workers read no other."""
+    body = {"task": f"{__name__}.write", "queue": "default", "args": [1], "kwargs": {"succeeds_at": 1}}
+
+    with backend(keep_results=True):
+        result = write.enqueue(1, succeeds_at=1)
+        [message] = sendoff.testing.sent(store.connection, "django.tasks.default")
+        assert message.json() == body | {"enqueued_at": result.enqueued_at.isoformat()}
+
+        with transaction.atomic(worker.using):
+            old_id = sendoff.send(connections[worker.using], message.topic, json=message.json())
+        worker.drain()
+        assert (store.effects(), write.get_result(old_id).status) == ([1, 1], "SUCCESSFUL")
