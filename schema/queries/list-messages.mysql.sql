@@ -131,39 +131,39 @@ WITH found AS (
         first_value(CASE WHEN c.part = 2 AND NOT (c.stops = 0 AND c.place <= CAST(:max_rows AS SIGNED) AND c.bytes < 16777216) THEN c.seq + 1 ELSE 0 END) OVER (ORDER BY CASE WHEN c.part = 2 AND NOT (c.stops = 0 AND c.place <= CAST(:max_rows AS SIGNED) AND c.bytes < 16777216) THEN c.seq + 1 ELSE 0 END DESC),
         first_value(CASE WHEN c.part = 3 AND NOT (c.stops = 0 AND c.place <= CAST(:max_rows AS SIGNED) AND c.bytes < 16777216) THEN c.seq + 1 ELSE 0 END) OVER (ORDER BY CASE WHEN c.part = 3 AND NOT (c.stops = 0 AND c.place <= CAST(:max_rows AS SIGNED) AND c.bytes < 16777216) THEN c.seq + 1 ELSE 0 END DESC)) AS next FROM summed c
 )
-SELECT CONVERT(CASE c.part
+SELECT CASE c.part
            WHEN 1 THEN o.id
            WHEN 2 THEN d.id
-           WHEN 3 THEN e.id END USING utf8mb4) AS id,
-       CONVERT(CASE c.part
+           WHEN 3 THEN e.id END AS id,
+       CASE c.part
            WHEN 1 THEN o.source
            WHEN 2 THEN d.source
-           WHEN 3 THEN e.source END USING utf8mb4) AS source,
-       CONVERT(CASE c.part
+           WHEN 3 THEN e.source END AS source,
+       CASE c.part
            WHEN 1 THEN o.topic
            WHEN 2 THEN d.topic
-           WHEN 3 THEN e.topic END USING utf8mb4) AS topic,
-       CONVERT(CASE c.part
+           WHEN 3 THEN e.topic END AS topic,
+       CASE c.part
            WHEN 1 THEN o.`key`
            WHEN 2 THEN d.`key`
-           WHEN 3 THEN e.`key` END USING utf8mb4) AS `key`,
-       CONVERT(CASE c.part
+           WHEN 3 THEN e.`key` END AS `key`,
+       CASE c.part
            WHEN 2 THEN d.subscriber
-           WHEN 3 THEN e.subscriber END USING utf8mb4) AS subscriber,
-       CONVERT(CASE c.part
+           WHEN 3 THEN e.subscriber END AS subscriber,
+       CASE c.part
            WHEN 1 THEN CASE WHEN o.quarantined_at IS NOT NULL THEN 'quarantined'
                     WHEN o.due_at > TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) THEN 'delayed'
                     ELSE 'waiting' END
            WHEN 2 THEN CASE WHEN d.claim IS NOT NULL THEN 'running' WHEN d.state = 'parked' THEN 'waiting' ELSE d.state END
-           WHEN 3 THEN CASE e.outcome WHEN 'duplicate' THEN 'handled' ELSE e.outcome END END USING utf8mb4) AS state,
+           WHEN 3 THEN CASE e.outcome WHEN 'duplicate' THEN 'handled' ELSE e.outcome END END AS state,
        CASE c.part
            WHEN 1 THEN 0
            WHEN 2 THEN d.attempts
            WHEN 3 THEN CASE WHEN e.outcome IN ('handled', 'duplicate') THEN e.attempts + 1 ELSE e.attempts END END AS attempts,
-       CONVERT(CASE c.part
+       CASE c.part
            WHEN 1 THEN o.last_error
            WHEN 2 THEN CAST(json_unquote(json_extract(CONVERT(d.failures USING utf8mb4), '$[0].error')) AS BINARY)
-           WHEN 3 THEN CASE WHEN e.outcome NOT IN ('handled', 'duplicate') THEN CAST(json_unquote(json_extract(CONVERT(e.failures USING utf8mb4), '$[0].error')) AS BINARY) END END USING utf8mb4) AS error,
+           WHEN 3 THEN CASE WHEN e.outcome NOT IN ('handled', 'duplicate') THEN CAST(json_unquote(json_extract(CONVERT(e.failures USING utf8mb4), '$[0].error')) AS BINARY) END END AS error,
        CASE c.part
            WHEN 1 THEN o.created_at
            WHEN 2 THEN coalesce(d.created_at, d.sent_at)
@@ -185,16 +185,16 @@ SELECT CONVERT(CASE c.part
            WHEN 1 THEN (SELECT a.requested_at FROM sendoff_outbox_abort a WHERE a.id = o.id AND a.source = o.source AND a.sent_at = CASE WHEN o.due_at > o.created_at THEN o.due_at ELSE o.created_at END)
            WHEN 2 THEN (SELECT a.requested_at FROM sendoff_outbox_abort a WHERE a.id = d.id AND a.source = d.source AND a.sent_at = d.sent_at)
            WHEN 3 THEN (SELECT a.requested_at FROM sendoff_outbox_abort a WHERE a.id = e.id AND a.source = e.source AND a.sent_at = e.sent_at) END AS cancelled_at,
-       CONVERT(CASE c.part
+       CASE c.part
            WHEN 3 THEN (SELECT r.result FROM sendoff_outbox_result AS r FORCE INDEX (by_id) WHERE e.outcome = 'handled' AND r.id = e.id AND r.source = e.source
-                    AND r.subscriber = e.subscriber AND r.sent_at = e.sent_at ORDER BY r.kept_at + 0 DESC LIMIT 1) END USING utf8mb4) AS result,
-       CONVERT(CASE c.part
+                    AND r.subscriber = e.subscriber AND r.sent_at = e.sent_at ORDER BY r.kept_at + 0 DESC LIMIT 1) END AS result,
+       CASE c.part
            WHEN 1 THEN CASE WHEN CAST(:with_bodies AS SIGNED) = 1 THEN coalesce(o.headers, '{}') END
-           WHEN 2 THEN CASE WHEN CAST(:with_bodies AS SIGNED) = 1 THEN d.headers END END USING utf8mb4) AS headers,
+           WHEN 2 THEN CASE WHEN CAST(:with_bodies AS SIGNED) = 1 THEN d.headers END END AS headers,
        CASE c.part
            WHEN 1 THEN CASE WHEN CAST(:with_bodies AS SIGNED) = 1 THEN coalesce(o.body, '') END
            WHEN 2 THEN CASE WHEN CAST(:with_bodies AS SIGNED) = 1 THEN d.body END END AS body,
-       CONVERT(nullif(c.next, '0-0-0') USING utf8mb4) AS next
+       nullif(c.next, '0-0-0') AS next
 FROM continued c
   LEFT JOIN sendoff_outbox AS o FORCE INDEX (PRIMARY) ON c.part = 1 AND o.seq = c.seq
   LEFT JOIN sendoff_outbox_delivery AS d FORCE INDEX (PRIMARY) ON c.part = 2 AND d.seq = c.seq

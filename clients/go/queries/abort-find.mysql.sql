@@ -1,4 +1,4 @@
-SELECT m.sent_at, max(m.created_at) AS created_at, max(m.message_seq) AS message_seq, CONVERT(max(m.topic) USING utf8mb4) AS topic, CONVERT(max(m.`key`) USING utf8mb4) AS `key` FROM (
+SELECT m.sent_at, max(m.created_at) AS created_at, max(m.message_seq) AS message_seq, max(m.topic) AS topic, max(m.`key`) AS `key` FROM (
     SELECT CASE WHEN o.due_at > o.created_at THEN o.due_at ELSE o.created_at END AS sent_at, o.created_at AS created_at, o.seq AS message_seq, o.topic, coalesce(o.`key`, '') AS `key`
       FROM sendoff_outbox o FORCE INDEX (PRIMARY) WHERE o.seq = coalesce((SELECT seq FROM sendoff_message_key WHERE id = :id AND source = :source),
                IF(EXISTS (SELECT 1 FROM information_schema.statistics

@@ -54,6 +54,11 @@ fn files(sql: &Sql) -> [(&'static str, String); 6] {
 }
 
 fn functions(sql: &Sql) -> String {
+    let functions = reading_functions(sql) + &writing_functions(sql);
+    functions.replace("sendoff_", "sendoff.").replace('`', "")
+}
+
+fn reading_functions(sql: &Sql) -> String {
     let record = COLUMNS.map(|(name, kind)| format!("{name} {kind}")).join(", ");
 
     let list = list::list(
@@ -70,17 +75,7 @@ fn functions(sql: &Sql) -> String {
         list::count(sql, &Filter { subscriber: "$1".into(), topic: "$2".into(), key: "$3".into() });
     let details = details::query(sql, "$1", "$2", "$3");
 
-    let find = writes::find_abortable(sql, "$1", "$2");
-    let insert = writes::insert_abort(
-        sql,
-        "$1",
-        "$2",
-        "(SELECT message.sent_at, message.created_at, message.message_seq, message.topic, message.key)",
-        "was_delayed::integer",
-    );
-    let keep = writes::keep_result(sql, "$1", "$2", "$3");
-
-    let functions = format!(
+    format!(
         "-- Generated from crates/stores/src/sql/delivery/application, which explains these statements.
 
 CREATE OR REPLACE FUNCTION sendoff_outbox_list_messages(subscriber text DEFAULT NULL, state text DEFAULT NULL, topic text DEFAULT NULL,
@@ -104,7 +99,23 @@ AS $$
 SELECT sendoff_outbox_check_listing(NULL, NULL, 1, $3);
 {details}$$;
 
-CREATE OR REPLACE FUNCTION sendoff_outbox_abort(id text, source text DEFAULT 'sql') RETURNS boolean
+"
+    )
+}
+
+fn writing_functions(sql: &Sql) -> String {
+    let find = writes::find_abortable(sql, "$1", "$2");
+    let insert = writes::insert_abort(
+        sql,
+        "$1",
+        "$2",
+        "(SELECT message.sent_at, message.created_at, message.message_seq, message.topic, message.key)",
+        "was_delayed::integer",
+    );
+    let keep = writes::keep_result(sql, "$1", "$2", "$3");
+
+    format!(
+        "CREATE OR REPLACE FUNCTION sendoff_outbox_abort(id text, source text DEFAULT 'sql') RETURNS boolean
     LANGUAGE plpgsql {OPTIONS}
 AS $$
 #variable_conflict use_column
@@ -131,8 +142,7 @@ END $$;
 ",
         insert.trim_end(),
         keep.trim_end(),
-    );
-    functions.replace("sendoff_", "sendoff.").replace('`', "")
+    )
 }
 
 /// Each copy's path and text.

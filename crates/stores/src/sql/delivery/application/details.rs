@@ -28,7 +28,7 @@ FROM (SELECT c.*, row_number() OVER (PARTITION BY c.subscriber ORDER BY c.part, 
 WHERE c.recency = 1
 ORDER BY {}, c.subscriber
 ",
-        record::select(sql, &records),
+        record::select(&records),
         record::outbox_state(sql, "o."),
         fan_out::outbox(sql),
         record::is_undelivered(sql, id, source),

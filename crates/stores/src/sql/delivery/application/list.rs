@@ -60,15 +60,14 @@ pub(super) fn list(sql: &Sql, filter: &Filter, page: &Page) -> String {
     SELECT c.*, {next} AS next FROM summed c
 )
 SELECT {},
-       {} AS next
+       nullif(c.next, '0-0-0') AS next
 FROM continued c
   {}
 WHERE c.part = 0 OR ({is_listed})
 ORDER BY c.place
 ",
         found.join("\n    UNION ALL "),
-        record::select(sql, &record::records(sql, with_bodies)),
-        record::as_text(sql, "nullif(c.next, '0-0-0')"),
+        record::select(&record::records(sql, with_bodies)),
         record::joins(sql),
     )
 }

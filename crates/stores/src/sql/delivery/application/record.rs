@@ -86,14 +86,6 @@ pub(super) fn rank(state: &str) -> String {
     format!("CASE {state} {} END", ranks.join(" "))
 }
 
-/// MySQL stores text as bytes, which drivers would return as such.
-pub(super) fn as_text(sql: &Sql, value: &str) -> String {
-    match sql.dialect {
-        Dialect::MySql => format!("CONVERT({value} USING utf8mb4)"),
-        Dialect::Postgres | Dialect::Sqlite => value.to_owned(),
-    }
-}
-
 /// The condition for the outbox's row `o` with this id and source, if it has no deliveries yet.
 pub(super) fn is_undelivered(sql: &Sql, id: &str, source: &str) -> String {
     format!(
@@ -204,17 +196,16 @@ fn result(sql: &Sql) -> String {
 }
 
 /// The select list for the rows `c` and their [`joins`].
-pub(super) fn select(sql: &Sql, records: &[Record]) -> String {
-    let columns = COLUMNS.map(|(name, kind)| {
+/// On MySQL, text is returned as bytes, because a connection's character set may lack some characters.
+pub(super) fn select(records: &[Record]) -> String {
+    let columns = COLUMNS.map(|(name, _)| {
         let mut value = "CASE c.part".to_owned();
         for (part, expressions) in records {
             if let Some((_, expression)) = expressions.iter().find(|(other, _)| *other == name) {
                 value += &format!("\n           WHEN {part} THEN {expression}");
             }
         }
-
-        value += " END";
-        format!("{} AS {name}", if kind == "text" { as_text(sql, &value) } else { value })
+        format!("{value} END AS {name}")
     });
     columns.join(",\n       ")
 }

@@ -57,7 +57,7 @@ fn query(sql: &Sql, id: &str, source: &str) -> String {
 
     let [subscriber, state, error] =
         ["subscriber", "state", "error"].map(|name| match sql.dialect {
-            Dialect::MySql => format!("{} AS {name}", record::as_text(sql, name)),
+            Dialect::MySql => format!("CONVERT({name} USING utf8mb4) AS {name}"),
             Dialect::Postgres | Dialect::Sqlite => name.to_owned(),
         });
     let rank = record::rank("latest.state");

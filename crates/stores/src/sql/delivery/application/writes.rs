@@ -22,7 +22,7 @@ pub(super) fn find_abortable(sql: &Sql, id: &str, source: &str) -> String {
     let is_unused = is_unused.join(" AND ");
 
     format!(
-        "SELECT m.sent_at, max(m.created_at) AS created_at, max(m.message_seq) AS message_seq, {} AS topic, {} AS `key` FROM (
+        "SELECT m.sent_at, max(m.created_at) AS created_at, max(m.message_seq) AS message_seq, max(m.topic) AS topic, max(m.`key`) AS `key` FROM (
     SELECT {} AS sent_at, {} AS created_at, o.seq AS message_seq, o.topic, coalesce(o.`key`, '') AS `key`
       FROM {} WHERE {} AND {}
        AND ({is_taken}
@@ -30,8 +30,6 @@ pub(super) fn find_abortable(sql: &Sql, id: &str, source: &str) -> String {
     UNION ALL SELECT d.sent_at, 0, 0, '', '' FROM {} WHERE d.id = {id} AND d.source = {source} AND d.give_up IS NULL
 ) m GROUP BY m.sent_at
 ",
-        record::as_text(sql, "max(m.topic)"),
-        record::as_text(sql, "max(m.`key`)"),
         record::delivery_time(sql),
         sql.time("o.created_at"),
         fan_out::outbox(sql),
