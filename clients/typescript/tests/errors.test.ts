@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
+import { runInNewContext } from "node:vm";
 import { Reject, RetryAfter } from "sendoff";
 
 // The package does not export these.
@@ -31,6 +32,22 @@ test("the detail survives a cycle, an unreadable error and many members", () => 
   assert.equal(describe(outer).detail, "Object\ncaused by Error: why");
   const group = new AggregateError(Array.from({ length: 99 }, () => new Error("no")), "all", { cause: "why" });
   assert.equal(describe(group).detail, `AggregateError: all\ncaused by why${"\nincludes Error: no".repeat(14)}\nand more errors`);
+});
+
+test("a failure keeps its cause, and the frames where that was thrown", async () => {
+  async function chargeCard(): Promise<never> {
+    throw new RangeError("declined\n    at secret");
+  }
+  const cause = await chargeCard().catch((thrown: unknown) => thrown);
+  const group = await Promise.any([chargeCard(), Promise.reject(new Error("later"))]).catch((thrown: unknown) => thrown);
+
+  for (const [thrown, start] of [[new Error("not paid", { cause }), "Error: not paid"], [group, "AggregateError: All promises were rejected"]]) {
+    const { error: text, stack } = describe(thrown);
+    assert.equal(text, `${start}; caused by RangeError: declined`);
+    assert.match(stack, /^caused by\nat chargeCard \(/m);
+    assert.doesNotMatch(stack, /secret/);
+  }
+  assert.equal(describe(new Error("outer", { cause: runInNewContext("new TypeError('foreign')") })).error, "Error: outer; caused by TypeError: foreign");
 });
 
 test("the runtime's errors do not quote their input, and a handler's own line stays", async () => {

@@ -6,8 +6,8 @@ import { join } from "node:path";
 import { PassThrough } from "node:stream";
 import { test } from "node:test";
 import { format } from "node:util";
-import type { Logger } from "sendoff";
-import { drivers } from "./drivers.ts";
+import type { Connection, Logger } from "sendoff";
+import { allDrivers, drivers } from "./drivers.ts";
 import { binary, isFull, until } from "./support.ts";
 import { folder, recordingLogger, shop } from "./worker-support.ts";
 
@@ -59,6 +59,31 @@ test("the errors of Node.js are stored without the body's values", async (t) => 
   assert.match(text, /ENOENT/);
   assert.doesNotMatch(text, /ada@/);
 });
+
+for (const driver of await allDrivers()) {
+  test(`${driver.name} on ${driver.dialect}: the stack of a failed query has the handler's line`, async (t) => {
+    const { worker, client, send, left, db, deliveries } = await shop(t, driver);
+    // As the manual advises for these two.
+    if (driver.name === "Knex") Object(client.pool).client.config.asyncStackTraces = true;
+    if (driver.name === "Kysely" && driver.dialect === "sqlite") {
+      const { stackTraceLimit } = Error;
+      Error.stackTraceLimit = 50;
+      t.after(() => (Error.stackTraceLimit = stackTraceLimit));
+    }
+
+    const fail = (tx: unknown) => client.execute(tx as Connection, "SELECT missing FROM effects");
+    const handlers = {
+      writeInvoiceAtOnce: (tx: unknown) => void fail(tx),
+      writeInvoice: async (tx: unknown) => void (await fail(tx)),
+    };
+    const work = client.sync ? handlers.writeInvoiceAtOnce : handlers.writeInvoice;
+    await worker({ logger: recordingLogger().logger }).subscribe("billing", "t", work as never, { attemptsMax: 1 }).start();
+
+    await send({ topic: "t" });
+    await left(1, "quarantined_at IS NOT NULL");
+    assert.match(String((await db.query(`SELECT stack FROM ${deliveries}`))[0]["stack"]), /writeInvoice/);
+  });
+}
 
 test("in protocol 1, which has no filter, the client removes a database's values", async (t) => {
   const { worker, client, send, left, json } = await shop(t, postgres);

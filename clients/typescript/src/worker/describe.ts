@@ -1,6 +1,6 @@
 // Turns whatever a handler throws into the error, detail and stack that operators see.
 
-import { stripVTControlCharacters } from "node:util";
+import { stripVTControlCharacters, types } from "node:util";
 import { Reject } from "../errors.js";
 import { detail } from "./detail.js";
 import type { Result } from "./relay.js";
@@ -35,26 +35,55 @@ interface DatabaseError extends Partial<Record<"name" | "code" | "message" | "sq
 /** `isFiltered` says that the relay will remove quoted values from `error`, as it does from protocol 2. */
 export function describe(thrown: unknown, isFiltered = false): Pick<Result, "error" | "detail" | "stack"> {
   try {
-    const { stack, message } = Object(thrown) as Error;
-    const frames = String(stack).replace(message, "").split("\n").filter((line) => /^\s+at /.test(line));
     const error = summary(thrown, CAUSES_MAX, isFiltered);
     // The relay would not recognize a value that is cut short.
-    return { error: isFiltered ? error : clean(error, ERROR_MAX), detail: detail(thrown), stack: clean(frames.map((line) => line.trim()).join("\n"), STACK_MAX) };
+    return { error: isFiltered ? error : clean(error, ERROR_MAX), detail: detail(thrown), stack: clean(frames(thrown).join("\n"), STACK_MAX) };
   } catch {
     // A getter has thrown.
     return { error: "the handler threw a value that cannot be read", detail: detail(thrown) };
   }
 }
 
+/** The handler's line may be only in a cause's stack, as after `Promise.any` or a library's wrapper. */
+function frames(thrown: unknown): string[] {
+  const all = ownFrames(thrown);
+
+  let cause = causeOf(thrown);
+  for (let depth = 0; cause && depth < CAUSES_MAX; depth++) {
+    const added = ownFrames(cause).filter((frame) => !all.includes(frame));
+    if (added.length > 0) all.push("caused by", ...added);
+    cause = causeOf(cause);
+  }
+  return all;
+}
+
+/** A message may quote the payload, and have lines that look like frames. */
+function ownFrames(error: unknown): string[] {
+  const { stack, message } = Object(error) as Error;
+  const lines = String(stack).replace(message, "").split("\n");
+  return lines.filter((line) => /^\s+at /.test(line)).map((line) => line.trim());
+}
+
+/** Returns the error's cause, or else the first error of a group. */
+function causeOf(thrown: unknown): Error | undefined {
+  const { cause, errors } = Object(thrown) as Record<string, unknown>;
+  return [cause, Array.isArray(errors) ? errors[0] : undefined].find(isError);
+}
+
+/** `instanceof` misses an error of another realm, such as one that Node.js throws in a Jest test. */
+function isError(value: unknown): value is Error {
+  return value instanceof Error || types.isNativeError(value);
+}
+
 /** Drivers put a statement's values on later lines of the message, so only the first is used. */
 function summary(thrown: unknown, causesMax: number, isFiltered: boolean): string {
-  const { message, cause, errors } = Object(thrown) as Record<string, unknown>;
+  const { message } = Object(thrown) as Record<string, unknown>;
   const text = typeof thrown === "string" ? thrown : (databaseMessage(Object(thrown), isFiltered) ?? zodMessage(Object(thrown)) ?? runtimeMessage(Object(thrown)) ?? message);
   if (typeof text !== "string") return `a value of type ${thrown === null ? "null" : typeof thrown} was thrown`;
-  const own = [thrown instanceof Error && thrown.name, text.trimStart().split("\n", 1)[0]].filter(Boolean).join(": ");
-  const inner: unknown = cause ?? (Array.isArray(errors) ? errors[0] : undefined);
+  const own = [isError(thrown) && thrown.name, text.trimStart().split("\n", 1)[0]].filter(Boolean).join(": ");
+  const inner = causeOf(thrown);
   // The cause of a rejection may quote the body, as JSON.parse does.
-  const hasCause = inner instanceof Error && causesMax > 0 && !(thrown instanceof Reject);
+  const hasCause = inner && causesMax > 0 && !(thrown instanceof Reject);
   return hasCause ? `${own}; caused by ${summary(inner, causesMax - 1, isFiltered)}` : own;
 }
 
