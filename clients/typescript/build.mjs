@@ -33,8 +33,11 @@ for (const dialect of ["postgres", "mysql", "sqlite"]) {
 }
 writeFileSync("dist/migrations.js", `exports.migrations = ${JSON.stringify(migrations, null, 2)};\n`);
 
-const messageStatus = {};
-for (const dialect of ["mysql", "sqlite"]) messageStatus[dialect] = readFileSync(`../../schema/queries/message-status.${dialect}.sql`, "utf8");
-writeFileSync("dist/queries.js", `exports.MESSAGE_STATUS = ${JSON.stringify(messageStatus, null, 2)};\n`);
+const queries = {};
+for (const file of readdirSync("../../schema/queries").filter((name) => name.endsWith(".sql")).toSorted()) {
+  const [name, dialect] = file.split(".");
+  (queries[name] ??= {})[dialect] = readFileSync(`../../schema/queries/${file}`, "utf8");
+}
+writeFileSync("dist/queries.js", `exports.QUERIES = ${JSON.stringify(queries, null, 2)};\n`);
 
 for (const name of ["LICENSE-APACHE", "LICENSE-MIT"]) copyFileSync(`../../${name}`, `dist/${name}`);

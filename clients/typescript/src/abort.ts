@@ -4,6 +4,7 @@ export class Abort {
   reason: Error | undefined;
   readonly #listeners: ((reason: Error) => void)[] = [];
   readonly #controller = new AbortController();
+  readonly #parts: Abort[] = [];
 
   get signal(): AbortSignal {
     return this.#controller.signal;
@@ -13,12 +14,20 @@ export class Abort {
     if (this.reason) return;
     this.reason = reason;
     for (const listener of this.#listeners) listener(reason);
-    this.#controller.abort(reason);
+    this.signalOnly(reason);
   }
 
   /** Only tells the handler. Its transaction stays open, and it may still succeed. */
   signalOnly(reason: Error): void {
     this.#controller.abort(reason);
+    for (const part of this.#parts) part.signalOnly(reason);
+  }
+
+  /** For one handler of a shared transaction. It gets this one's signal, and can also be signalled alone. */
+  newPart(): Abort {
+    const part = new Abort();
+    this.#parts.push(part);
+    return part;
   }
 
   onAbort(listener: (reason: Error) => void): void {

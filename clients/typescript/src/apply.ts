@@ -1,7 +1,7 @@
 // Runs a handler in a transaction that also records its messages in the inbox, so that each is applied once.
 
 import { ambientOf, runInAmbient } from "./ambient.js";
-import { checkClaims } from "./claim.js";
+import { checkClaims, keepResults } from "./claim.js";
 import type { Connection, SyncConnection } from "./connection.js";
 import type { Delivery } from "./delivery.js";
 import { driverFor } from "./drivers/detect.js";
@@ -69,6 +69,7 @@ export async function applyOnce(driver: Driver, { database, consumer, deliveries
         run(tx as SyncConnection, () => guard.finish(supervisor.log));
       }
       run(tx as SyncConnection, (dialect) => checkClaims(dialect, supervisor.claims));
+      run(tx as SyncConnection, (dialect) => keepResults(dialect, supervisor.results()));
     }, supervisor);
   }
   const keys = deliveries.map(keyOf);

@@ -13,10 +13,11 @@ import { bindText, execute, type Operation, query } from "./operation.js";
 export const FORBID_COMMIT = `DECLARE sendoff_handler CURSOR WITH HOLD FOR
   SELECT current_setting('${COMMIT_REFUSED}')`;
 export const ALLOW_COMMIT = "CLOSE sendoff_handler";
+export const CHECK_CURSOR = "MOVE 0 sendoff_handler";
 const SAVEPOINT = "SAVEPOINT sendoff_handler";
 
 /** Throws if the transaction that ran `FORBID_COMMIT` has ended or failed, or if a claim is lost. */
-export function* checkCursor(sql = "MOVE 0 sendoff_handler", claims: Claim[] = []): Operation<void> {
+export function* checkCursor(sql = CHECK_CURSOR, claims: Claim[] = []): Operation<void> {
   try {
     yield* execute(sql);
     yield* checkClaims("postgres", claims);

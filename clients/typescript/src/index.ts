@@ -1,4 +1,5 @@
 export * as barrier from "./barrier/index.js";
+export { cancel, type CancelOptions } from "./cancel.js";
 export { configure, type Settings } from "./settings.js";
 export type { Connection, Returned, SyncConnection, TransactionOf } from "./connection.js";
 export type { Delivery } from "./delivery.js";
@@ -9,8 +10,10 @@ export { handler, type Handler, type HandlerOptions } from "./handler.js";
 export { admit } from "./inbox.js";
 export type { Logger } from "./log.js";
 export type { Message } from "./message.js";
+export { type DeliveryDetails, type DetailsOptions, type MessageDetails, messageDetails } from "./message-details.js";
+export { countMessages, type ListedState, listMessages, type ListOptions, type MessageCounts, type MessageFilter, type MessagePage } from "./message-list.js";
 export { type DeliveryStatus, type MessageState, type MessageStatus, messageStatus } from "./message-status.js";
-export { cancel, send, sendAll, sendOnce } from "./outbox.js";
+export { send, sendAll, sendOnce } from "./outbox.js";
 export { sendInOwnTransaction } from "./own-transaction.js";
 export type { BrokerRecord } from "./record.js";
 export { migrate, schema } from "./schema.js";

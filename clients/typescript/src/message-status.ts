@@ -4,7 +4,7 @@ import type { Connection, Returned } from "./connection.js";
 import type { Dialect, Row } from "./drivers/driver.js";
 import { invalid } from "./errors.js";
 import { bindText, type Operation, qualified, query, readText, run } from "./operation.js";
-import { MESSAGE_STATUS } from "./queries.js";
+import { QUERIES } from "./queries.js";
 import { settings } from "./settings.js";
 import { checkName, checkOptions, type Identifier, integerAsText, NAME_BYTES_MAX } from "./validate.js";
 
@@ -47,11 +47,8 @@ export function messageStatus<C extends Connection>(
   return run(db, function* (dialect): Operation<MessageStatus> {
     checkOptions("the options", options, ["source"]);
     const source = checkName("the source", options.source ?? settings.source);
-    const text = integerAsText(id);
-    if (typeof text !== "string") throw invalid("the id must be a string or an integer");
-
-    // The id often comes from a URL, and the database would refuse some.
-    if (!canBeStored(text)) return { state: "unknown", attempts: 0, error: null, subscribers: [] };
+    const text = storableId(id);
+    if (text === undefined) return { state: "unknown", attempts: 0, error: null, subscribers: [] };
 
     const statuses = (yield* readRows(dialect, text, source)).map(toStatus);
     const { state, attempts, error } = statuses[0]!;
@@ -59,8 +56,13 @@ export function messageStatus<C extends Connection>(
   });
 }
 
-function canBeStored(id: string): boolean {
-  return id !== "" && id.isWellFormed() && !id.includes("\0") && Buffer.byteLength(id) <= NAME_BYTES_MAX;
+/** Returns undefined for an id that no message can have. An id often comes from a URL, and the database would refuse some. */
+export function storableId(id: Identifier): string | undefined {
+  const text = integerAsText(id);
+  if (typeof text !== "string") throw invalid("the id must be a string or an integer");
+
+  const canBeStored = text !== "" && text.isWellFormed() && !text.includes("\0") && Buffer.byteLength(text) <= NAME_BYTES_MAX;
+  return canBeStored ? text : undefined;
 }
 
 function readRows(dialect: Dialect, id: string, source: string): Operation<Row[]> {
@@ -68,7 +70,7 @@ function readRows(dialect: Dialect, id: string, source: string): Operation<Row[]
     return query(`SELECT subscriber, state, attempts, error FROM ${qualified(dialect, "outbox_message_status")}(?::text, ?::text)`, [id, source]);
   }
 
-  const sql = MESSAGE_STATUS[dialect];
+  const sql = QUERIES["message-status"][dialect];
   const values = Array.from(sql.matchAll(/\?/g), (_, index) => bindText(dialect, index % 2 === 0 ? id : source));
   return query(sql, values);
 }

@@ -49,9 +49,9 @@ export interface ValidMessage {
 }
 
 export const BATCH_HEADER = "sendoff-batch";
+export const KEY_BYTES_MAX = 1024;
 
 const FIELDS = ["topic", "key", "json", "body", "headers", "id", "source", "dueAt", "delayMs"];
-const KEY_BYTES_MAX = 1024;
 const HEADERS_BYTES_MAX = 64 << 10;
 const EARLIEST = Date.parse("0001-01-01T00:00:00Z");
 const LATEST = Date.parse("9999-12-30T22:00:00.999Z");
@@ -85,15 +85,23 @@ function newId(): string {
 }
 
 function buildHeaders({ topic, headers, json, dueAt, delayMs }: Message): Record<string, string> {
-  if (headers !== undefined && (typeof headers !== "object" || Symbol.iterator in Object(headers))) {
-    throw invalid("the headers must be a plain object");
-  }
   // A handler may pass on its message's headers, but the record describes only that message.
-  const entries = Object.entries(headers ?? {}).filter(([name, value]) => value !== undefined && name !== RECORD_HEADER);
+  const entries = headerEntries(headers).filter(([name]) => name !== RECORD_HEADER);
   const has = (wanted: string): boolean => entries.some(([name]) => name.toLowerCase() === wanted);
   if (json !== undefined && !has("content-type")) entries.push(["content-type", "application/json"]);
   if (!has("traceparent")) entries.push(...traceHeaders(topic, Boolean(dueAt ?? delayMs)));
+  return checkHeaders(entries);
+}
 
+/** Leaves out each header whose value is undefined. */
+export function headerEntries(headers: Message["headers"]): [name: string, value: string][] {
+  if (headers !== undefined && (typeof headers !== "object" || Symbol.iterator in Object(headers))) {
+    throw invalid("the headers must be a plain object");
+  }
+  return Object.entries(headers ?? {}).filter(([, value]) => value !== undefined);
+}
+
+export function checkHeaders(entries: [name: string, value: string][]): Record<string, string> {
   let bytes = 0;
   for (const [name, value] of entries) {
     const what = `the header ${JSON.stringify(name)}`;

@@ -1,13 +1,12 @@
-// Writes messages to the outbox, and cancels delayed ones.
+// Writes messages to the outbox.
 
 import type { Connection, Returned } from "./connection.js";
-import type { Dialect, Row, Value } from "./drivers/driver.js";
+import type { Dialect, Value } from "./drivers/driver.js";
 import { invalid, transactionEnded } from "./errors.js";
-import { BATCH_HEADER, buildCommand, buildMessage, type Message, type ValidMessage } from "./message.js";
-import { bindText, execute, type Operation, qualified, query, readText, write } from "./operation.js";
-import { settings } from "./settings.js";
+import { buildMessage, type Message, type ValidMessage } from "./message.js";
+import { bindText, execute, type Operation, qualified, query, write } from "./operation.js";
 import { tracedSend } from "./trace.js";
-import { checkName, checkOptions, type Identifier, integerAsText } from "./validate.js";
+import { type Identifier, integerAsText } from "./validate.js";
 
 const INSERT = "INSERT INTO sendoff_outbox (id, source, topic, `key`, headers, body, due_at)";
 // A row has 7 parameters, of 32,766. MariaDB's packets default to 16 MiB, and some drivers send bytes as hex.
@@ -16,13 +15,9 @@ const BATCH_MAX = {
   mysql: { rows: 4680, bytes: 7 << 20 },
   sqlite: { rows: 4680, bytes: Infinity },
 };
-const NOW = {
-  mysql: "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))",
-  sqlite: "round((julianday('now') - 2440587.5) * 86400000) * 1000",
-};
 // After a counter was set back, the key's seq may belong to another message.
-const BY_KEY = "seq = (SELECT seq FROM sendoff_message_key WHERE id = ? AND source = ?) AND id = ? AND source = ?";
-const HAS_NO_TRIGGER = `SELECT 1 AS found FROM information_schema.statistics
+export const BY_KEY = "seq = (SELECT seq FROM sendoff_message_key WHERE id = ? AND source = ?) AND id = ? AND source = ?";
+export const HAS_NO_TRIGGER = `SELECT 1 AS found FROM information_schema.statistics
   WHERE table_schema = DATABASE() AND table_name = 'sendoff_outbox' AND index_name = 'sendoff_unique_id'`;
 
 /** Adds a message to the transaction and returns its id. The relay publishes it after the commit. */
@@ -188,54 +183,4 @@ function* insertOnceInPostgres(message: ValidMessage): Operation<boolean> {
   } finally {
     freeSettings.push(name);
   }
-}
-
-/**
- * Cancels a delayed message if the transaction commits. Returns false if there is no such message, or if it is due
- * and may already be in flight.
- */
-export function cancel<C extends Connection>(
-  tx: C,
-  id: Identifier,
-  options: { source?: string | undefined } = {},
-): Returned<C, boolean> {
-  return write(tx, function* (dialect) {
-    checkOptions("the options", options, ["source"]);
-    const texts = [checkName("the id", integerAsText(id)), checkName("the source", options.source ?? settings.source)];
-    const name = texts.map((text) => bindText(dialect, text));
-    if (dialect === "postgres") {
-      const [row] = yield* query(`SELECT ${qualified(dialect, "cancel")}(?::text, ?::text)::text AS cancelled`, name);
-      return row?.["cancelled"] === "true";
-    }
-    const isDelayed = `due_at > ${NOW[dialect]} AND substr(topic, 1, 9) <> '$sendoff.'`;
-    if (dialect === "sqlite") {
-      const sql = `DELETE FROM sendoff_outbox WHERE ${BY_KEY} AND ${isDelayed} RETURNING headers`;
-      const [deleted] = yield* query(sql, [...name, ...name]);
-      return yield* cancelled(dialect, texts[0]!, deleted);
-    }
-    // Looking first avoids a gap lock, which would block other senders.
-    const find = `SELECT CAST(seq AS CHAR) AS found FROM sendoff_outbox WHERE ${isDelayed}`;
-    let [row] = yield* query(`${find} AND ${BY_KEY}`, [...name, ...name]);
-    if (!row && (yield* query(HAS_NO_TRIGGER)).length > 0) {
-      [row] = yield* query(`${find} AND id = ? AND source = ?`, name);
-    }
-    if (!row) return false;
-    const [bySeq, seq] = ["FROM sendoff_outbox WHERE seq = CAST(? AS SIGNED)", [String(row["found"])]];
-    // The DELETE reads the clock before it waits for a lock.
-    const [locked] = yield* query(`SELECT headers ${bySeq} FOR UPDATE`, seq);
-    return (yield* execute(`DELETE ${bySeq} AND ${isDelayed}`, seq)).affectedRows === 1 && (yield* cancelled(dialect, texts[0]!, locked));
-  });
-}
-
-/** Fails the member of a message that was deleted, if it was in a batch. */
-function* cancelled(dialect: Dialect, id: string, deleted: Row | undefined): Operation<boolean> {
-  if (!deleted) return false;
-  let batch: string;
-  try {
-    batch = checkName("the batch", integerAsText(JSON.parse(readText(deleted["headers"]) ?? "")[BATCH_HEADER]));
-  } catch {
-    return true;
-  }
-  yield* insert(dialect, buildCommand("report", batch, { members: [id], error: "cancelled" }));
-  return true;
 }

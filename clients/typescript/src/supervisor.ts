@@ -2,12 +2,12 @@
 
 import { setTimeout } from "node:timers/promises";
 import { type Abort, unlessAborted } from "./abort.js";
-import { checkClaims, type Claim, postgresCheck } from "./claim.js";
+import { checkClaims, type Claim, type ClaimedResult, keepResults, postgresCheck } from "./claim.js";
 import type { Connection } from "./connection.js";
 import { type AsyncDriver, type Isolation, type Row, type Session, setIsolation, type Supervision } from "./drivers/driver.js";
 import { MYSQL_IDENTITY } from "./drivers/session.js";
 import { invalid } from "./errors.js";
-import { ALLOW_COMMIT, checkCursor, endedEarly, failedCommit, FORBID_COMMIT } from "./guard.js";
+import { ALLOW_COMMIT, CHECK_CURSOR, checkCursor, endedEarly, failedCommit, FORBID_COMMIT } from "./guard.js";
 import { type InboxKey, recordingCall } from "./inbox.js";
 import { type Log, print } from "./log.js";
 import { execute, type Operation, query, readText, run } from "./operation.js";
@@ -22,6 +22,8 @@ export interface Deadline {
 export interface SupervisorOptions {
   deadline?: Deadline;
   claims?: Claim[];
+  /** Called after the last handler. */
+  results?: () => ClaimedResult[];
   isolation?: Isolation | undefined;
   log?: Log;
 }
@@ -36,6 +38,7 @@ export class Supervisor implements Supervision {
   readonly savepoint = { isSet: false };
   readonly limitMs: number | undefined;
   readonly claims: Claim[];
+  readonly results: () => ClaimedResult[];
   readonly isolation: Isolation | undefined;
   readonly log: Log;
   hasCalledHandler = false;
@@ -53,10 +56,11 @@ export class Supervisor implements Supervision {
   #isRunning = false;
   #ending: Promise<void> | undefined;
 
-  constructor({ deadline, claims = [], isolation, log = print }: SupervisorOptions = {}) {
+  constructor({ deadline, claims = [], results = () => [], isolation, log = print }: SupervisorOptions = {}) {
     this.isolation = isolation;
     this.log = log;
     this.claims = claims;
+    this.results = results;
     this.#abort = deadline?.abort;
     this.limitMs = deadline && deadline.timeoutMs + MARGIN_MS;
     this.#abort?.onAbort(() => this.#endSession());
@@ -112,8 +116,13 @@ export class Supervisor implements Supervision {
       // Recorded a second time, the messages would pass for duplicates.
       if (driver.dialect === "postgres" && this.claims.length > 0 && !added) throw invalid("the driver must not rename the columns of results");
       await body(tx, added);
+
+      const results = this.results();
       // On a session that was ended, this gives the clearer error.
       if (!this.closesAtCommit || this.#ending) await run(tx, () => this.#close(driver, opened !== undefined || this.seesTransactionEnd));
+      // The checks that are sent with the COMMIT would come after the results.
+      else if (results.length > 0) await run(tx, () => checkCursor(`${CHECK_CURSOR}; ${postgresCheck(this.claims)}`));
+      if (results.length > 0) await run(tx, (dialect) => keepResults(dialect, results));
     };
     let transaction: Promise<true> | undefined;
     let failure: { error: unknown } | undefined;

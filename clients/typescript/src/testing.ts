@@ -21,7 +21,7 @@ const MORE_TABLES: Record<Dialect, string[]> = {
   sqlite: ["barrier_group", "barrier"],
 };
 /** The schema of 0.1.3 lacks these. */
-const NEWER_TABLES = ["outbox_fanned_out", "outbox_delivery", "outbox_outcome", "outbox_activity", "barrier_result"];
+const NEWER_TABLES = ["outbox_fanned_out", "outbox_delivery", "outbox_outcome", "outbox_activity", "outbox_abort", "outbox_result", "barrier_result"];
 
 /** Lists the messages that are in the outbox, in the order they were sent. `topic` may be a pattern. A relay removes those that it publishes. */
 export function sent<C extends Connection>(connection: C, filter: { topic?: string } = {}): Returned<C, SentMessage[]> {

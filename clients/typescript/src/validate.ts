@@ -42,6 +42,11 @@ export function checkTopic(what: string, value: unknown): string {
   return topic;
 }
 
+export function checkFlag(what: string, value: unknown = false): boolean {
+  if (typeof value !== "boolean") throw invalid(`${what} must be true or false`);
+  return value;
+}
+
 export function integerAsText(value: unknown): unknown {
   return typeof value === "bigint" || Number.isSafeInteger(value) ? String(value) : value;
 }

@@ -5,15 +5,18 @@ import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
-import { admit, barrier, type CallContext, type Connection, type Delivery, type GiveUpContext, type Message, messageStatus, Reject, RetryAfter, send } from "sendoff";
+import { admit, barrier, cancel, listMessages, messageDetails, messageStatus, Reject, RetryAfter, send, sendAll } from "sendoff";
+import type { CallContext, Connection, Delivery, GiveUpContext, Message } from "sendoff";
 import { reset } from "sendoff/testing";
 import { relayDrivers } from "./drivers.ts";
 import { isFull, until } from "./support.ts";
 import { shop } from "./worker-support.ts";
 
 interface Observed {
-  calls: Record<string, string[]>;
+  calls?: Record<string, string[]>;
   states?: Record<string, string>;
+  results?: Record<string, Record<string, unknown>>;
+  listed?: string[];
   members?: Record<string, Record<string, string>>;
 }
 
@@ -23,6 +26,7 @@ interface Case {
   inbox?: [string, string][];
   batches?: { id: string; messages: object[]; acknowledged?: string[]; cancelled?: true }[];
   messages?: object[];
+  aborted?: string[];
   unordered?: true;
   expect: Observed;
   drain?: Partial<Observed> & { raises?: keyof typeof ERRORS };
@@ -67,7 +71,7 @@ function perform(step: string, tx: Connection, message: Delivery, context: CallC
   }
 }
 
-async function commitMessages(app: Shop, { inbox = [], batches = [], messages = [] }: Case): Promise<void> {
+async function commitMessages(app: Shop, { inbox = [], batches = [], messages = [], aborted = [] }: Case): Promise<void> {
   const { client, db, deliveries } = app;
   await reset(client.pool);
   await db.query(`DELETE FROM ${deliveries.replace("delivery", "subscriber")}`);
@@ -83,13 +87,21 @@ async function commitMessages(app: Shop, { inbox = [], batches = [], messages = 
     if (cancelled) await client.transaction((tx) => barrier.cancel(tx, id));
   }
 
-  await app.send(...messages.map(toMessage));
+  const aborts = aborted.map((id) => (tx: Connection) => cancel(tx, id, { abort: true }));
+  const steps = [(tx: Connection) => sendAll(tx, messages.map(toMessage)), ...aborts];
+  const answers: unknown[] = [];
+  async function inTurn(tx: Connection): Promise<void> {
+    for (const step of steps) answers.push(await step(tx));
+  }
+  await client.transaction(client.sync ? (tx) => answers.push(...steps.map((step) => step(tx))) : inTurn);
+  assert.deepEqual(answers.slice(1), aborted.map(() => true));
+
   await app.worker({ logger: SILENT }).drain();
 }
 
 function subscribeAll(app: Shop, { subscribers, unordered }: Case) {
   const worker = app.worker({ logger: SILENT });
-  const calls: Observed["calls"] = {};
+  const calls: Record<string, string[]> = {};
 
   for (const [name, { topics = ["t"], steps = {}, give_up: givesUp, ...options }] of Object.entries(subscribers)) {
     function note(call: string): void {
@@ -112,9 +124,16 @@ function subscribeAll(app: Shop, { subscribers, unordered }: Case) {
   return { worker, calls };
 }
 
-async function observe(pool: Connection, calls: Observed["calls"], { states = {}, members = {} }: Observed): Promise<Observed> {
-  const found: Observed = { calls };
+async function observe(pool: Connection, calls: Observed["calls"], expected: Observed): Promise<Observed> {
+  const { states = {}, results = {}, members = {} } = expected;
+  const found: Observed = expected.calls ? { calls } : {};
   for (const id of Object.keys(states)) (found.states ??= {})[id] = (await messageStatus(pool, id)).state;
+
+  for (const id of Object.keys(results)) {
+    const subscribers = (await messageDetails(pool, id))?.subscribers ?? [];
+    (found.results ??= {})[id] = Object.fromEntries(subscribers.map(({ subscriber, result }) => [subscriber, result]));
+  }
+  if (expected.listed) found.listed = (await listMessages(pool)).messages.map(({ id, subscriber, state }) => `${id} ${subscriber} ${state}`).toSorted();
 
   for (const batch of Object.keys(members)) {
     const described = (await barrier.results(pool, batch)).map(({ member, status, error, result }) => {
@@ -129,10 +148,12 @@ async function observe(pool: Connection, calls: Observed["calls"], { states = {}
 for (const driver of relayDrivers) {
   for (const isStarted of isFull ? [false, true] : [false]) {
     test(`${isStarted ? "a worker" : "drain"} on ${driver.dialect}`, async (suite) => {
-      const app = await shop(suite, driver);
+      const shared = await shop(suite, driver);
 
       for (const scenario of cases) {
         await suite.test(scenario.name, async (t) => {
+          // An abort before the first subscriber needs a database in which no relay has run.
+          const app = scenario.aborted ? await shop(t, driver) : shared;
           await commitMessages(app, scenario);
           const { worker, calls } = subscribeAll(app, scenario);
           const { raises, ...differences } = scenario.drain ?? {};
@@ -143,8 +164,8 @@ for (const driver of relayDrivers) {
           // Beside a worker, a drain throws the same errors. Otherwise it returns only when all is done.
           if (isStarted) await worker.start();
           await (raises ? assert.rejects(worker.drain(), ERRORS[raises]) : worker.drain());
-          // At a timeout, the comparison below shows the difference.
-          if (isStarted && raises) await until("it has ended", async () => isDeepStrictEqual(await observed(), expected)).catch(() => {});
+          // A worker records an aborted, delayed message in the background. At a timeout, the comparison below shows the difference.
+          if (isStarted && (raises || scenario.aborted)) await until("it has ended", async () => isDeepStrictEqual(await observed(), expected)).catch(() => {});
           assert.deepEqual(await observed(), expected);
 
           if (isStarted) assert.deepEqual(await worker.stop().then(observed), expected);

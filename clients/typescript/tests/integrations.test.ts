@@ -37,7 +37,7 @@ function installed(path: string): string {
 describe("integrations", { skip: !isFull }, () => {
   test("Bun's drivers do what every driver must", async () => {
     const bun = installed(`@oven/bun-${process.platform}-${process.arch.replace("arm64", "aarch64")}/bin/bun`);
-    const files = ["drivers", "cases", "message-status", "own-transaction", "worker-read-only", "worker-restart"].map((name) => `./tests/${name}.test.ts`);
+    const files = ["drivers", "cases", "message-details", "message-status", "own-transaction", "worker-read-only", "worker-restart"].map((name) => `./tests/${name}.test.ts`);
     assert.match(await run(".", bun, ["test", "--timeout=300000", ...files], process.env), /\d{3} pass\s+0 fail/);
   });
 

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { describe, test } from "node:test";
 import Sqlite from "better-sqlite3";
-import { barrier, type Delivery, type Message, migrate, send, verify } from "sendoff";
+import { barrier, countMessages, type Delivery, listMessages, type Message, migrate, send, verify } from "sendoff";
 import { delivery, reset, sent } from "sendoff/testing";
 
 const vectors = JSON.parse(readFileSync(new URL("../../vectors.json", import.meta.url), "utf8"), (_, value) =>
@@ -32,6 +32,45 @@ describe("messages", () => {
       assert.deepEqual(verify(...delivery(message, options), options), complete(message));
     });
   }
+});
+
+describe("list filters", () => {
+  const sizes = ["subscriber", "topic", "key"].flatMap((name) => [
+    { filter: { [name]: "é".repeat(512) }, valid: true },
+    { filter: { [name]: `${"é".repeat(512)}x` }, valid: false },
+  ]);
+  const types = [{ limit: 1.5 }, { limit: "5" }, { after: 1 }, { withBodies: "false" }, { source: "app" }].map((filter) => ({ filter, valid: false }));
+
+  for (const [index, { filter, valid }] of [...vectors.list_filters, ...sizes, ...types].entries()) {
+    test(`${index}: ${JSON.stringify(filter).slice(0, 40)}`, () => {
+      reset(db);
+      if (valid) return assert.deepEqual(listMessages(db, filter), { messages: [], next: null });
+      for (const read of [listMessages, countMessages]) assert.throws(() => read(db, filter), { name: "InvalidInput" });
+    });
+  }
+});
+
+describe("a continuation's headers", () => {
+  const create = db.transaction((headers: unknown) => {
+    reset(db);
+    barrier.create(db, "b", ["a"], { headers: headers as never });
+    return JSON.parse(String(db.prepare("SELECT body FROM sendoff_outbox").pluck().get())).headers;
+  });
+
+  test("the command has them only if there are any", () => {
+    for (const none of [undefined, null, {}, { tenant: undefined }]) assert.equal(create(none), undefined);
+    for (const headers of [{ a: "x".repeat(65_535) }, { "Sendoff-Barrier": "b", "sendoff-barrier-epoch": "1", "sendoff-barrier-reason": "all" }]) {
+      assert.deepEqual(create(headers), headers);
+    }
+  });
+
+  test("bad ones are refused without their values", () => {
+    const malformed = ["secret", new Map([["a", "secret"]]), { a: 1 }, { a: null }, { "a b": "secret" }, { "": "secret" }, { a: "secret\n" }];
+    for (const headers of [...malformed, { "Sendoff-Batch": "secret" }, { "sendoff-barrier-x": "secret" }]) {
+      assert.throws(() => create(headers), { code: "invalid", message: /^(?!.*secret)/s });
+    }
+    assert.throws(() => create({ a: "x".repeat(65_536) }), { code: "too_large" });
+  });
 });
 
 describe("outcomes", () => {

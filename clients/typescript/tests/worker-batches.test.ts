@@ -110,6 +110,18 @@ describe("batches", { concurrency: 3 }, () => {
       assert.deepEqual(late, [{ status: "failed", error: "cancelled", result: null }]);
     });
 
+    test(`${driver.dialect}: only the continuation has a barrier's headers`, async (t) => {
+      const { worker, client } = await shop(t, driver);
+      const options = { continueWith: "done", headers: { tenant: "it's é", "Content-Type": "text/plain" } };
+      await client.transaction((tx) => barrier.fanOut(tx, { id: "batch", messages: rows("a"), ...options }));
+      await client.transaction((tx) => barrier.create(tx, "empty", [], options));
+
+      const seen: Record<string, unknown> = {};
+      await worker().subscribe("all", ["row", "done"], (_, { key, headers }) => void (seen[key!] = [headers["tenant"], headers["content-type"]])).start();
+      await until("both have continued", () => Object.keys(seen).length === 3, 20);
+      assert.deepEqual(seen, { k: [undefined, undefined], batch: ["it's é", "application/json"], empty: ["it's é", "application/json"] });
+    });
+
     test(`${driver.dialect}: addOnce sorts its ids, but keeps the order of a key`, async (t) => {
       const { worker, client, record, applied } = await shop(t, driver);
       await client.transaction((tx) => barrier.fanOut(tx, { id: "b", sealed: false, messages: [] }));

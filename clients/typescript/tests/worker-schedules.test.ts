@@ -1,4 +1,4 @@
-// Schedules, and the other options of protocols 3 and 4.
+// Schedules, and the other options of protocols 3 to 5.
 
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
@@ -134,6 +134,12 @@ describe("with a relay", { concurrency: 3 }, () => {
     const remote = { broker: "stdout:" };
     await assert.rejects(worker({ binary }).subscribe("s", "t", ignore, remote).start(), /uses broker, which needs sendoff 0.1.6/);
     await assert.rejects(worker().subscribe("s", "t", ignore, remote).start(), /the broker of subscriber/);
+
+    writeFileSync(binary, "#!/bin/sh\necho sendoff 0.1.6\n");
+    const expiring = worker({ binary }).subscribe("remote", "t", ignore, remote).schedule("s", WEEKDAYS, ignore, { discardAfterMs: 1000 });
+    await assert.rejects(expiring.start(), /subscriber "s" uses discardAfterMs, which needs sendoff 0.1.7 or later/);
+    await assert.rejects(worker().subscribe("s", "t", ignore, { discardAfterMs: 999 }).start(), /discard_after_ms/);
+    assert.throws(() => worker().subscribe("s", "t", ignore, { discardAfterMs: NaN }), /discardAfterMs must be a whole number/);
   });
 });
 

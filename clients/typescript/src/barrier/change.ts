@@ -74,7 +74,7 @@ export function* creation(
   // On PostgreSQL, a missing parent is refused before the child is written.
   if (parent !== undefined) yield* extend(dialect, "add", parent, []);
   const created = yield* dialect === "postgres"
-    ? call<Created>("barrier_create", { ...address, ...plan, answered_by: undefined, strict: options.strict })
+    ? call<Created>(plan["headers"] ? "barrier_create_with_headers" : "barrier_create", { ...address, ...plan, answered_by: undefined, strict: options.strict })
     : enqueue(dialect, "create", address, plan);
   if (plan["answered_by"] && created?.existing === false) yield* call("barrier_answered_by", { ...address, topics: plan["answered_by"] });
   if (parent !== undefined && (nestsExisting || !created?.existing)) yield* extend(dialect, "nest", parent, [address.id]);
@@ -159,6 +159,7 @@ function* enqueue(dialect: Dialect, action: string, { id }: Address, fields: Fie
 const ARGUMENTS: Record<string, string> = {
   members: "members => ARRAY(SELECT jsonb_array_elements_text(?::text::jsonb))",
   topics: "topics => ARRAY(SELECT jsonb_array_elements_text(?::text::jsonb))",
+  headers: "headers => ?::text::jsonb",
   state: "state => ?::text::jsonb",
   deadline_s: "deadline => make_interval(secs => ?::text::float8)",
   at_least: "at_least => ?::text::bigint",

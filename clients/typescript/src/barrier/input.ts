@@ -2,6 +2,7 @@
 
 import type { Dialect } from "../drivers/driver.js";
 import { BarrierRefused, invalid, InvalidInput } from "../errors.js";
+import { checkHeaders, headerEntries } from "../message.js";
 import {
   checkName,
   checkNonEmpty,
@@ -23,6 +24,8 @@ export interface Scope {
 export interface CreateOptions extends Scope {
   /** The continuation's topic. Without it, no message is sent. */
   continueWith?: string | undefined;
+  /** Headers for the continuation, and not for the members. Names that start with `sendoff-` are reserved. */
+  headers?: Readonly<Record<string, string>> | undefined;
   /** A JSON value for the continuation's handler to read with `barrier.state`. */
   state?: unknown;
   /** Counted from the barrier's creation, and rounded up to whole seconds. */
@@ -71,9 +74,12 @@ const MEMBER_BYTES_MAX = 1024;
 const STATE_BYTES_MAX = 262_144;
 const ANSWER_TOPICS_MAX = 100;
 const DEADLINE_S_MAX = 601_200;
+/** Sendoff's own headers of a continuation are accepted and ignored, so that its handler can pass them on. */
+const RESERVED_HEADER = /^sendoff-(?!barrier(-epoch|-reason)?$)/i;
 
 export const CREATE_OPTIONS = [
   "continueWith",
+  "headers",
   "state",
   "deadlineMs",
   "onDeadline",
@@ -139,6 +145,7 @@ export function checkPlan(members: string[], options: CreateOptions): Fields {
     members,
     ...(topics.length > 0 && { answered_by: topics }),
     continue_with: continueWith,
+    headers: checkContinuationHeaders(options),
     state,
     deadline_s: deadlineMs && Math.ceil(deadlineMs / 1000),
     on_deadline: options.onDeadline,
@@ -147,6 +154,16 @@ export function checkPlan(members: string[], options: CreateOptions): Fields {
     first_failure_ends: firstFailureEnds,
     sealed,
   };
+}
+
+/** Returns undefined if there are none, because older relays and schemas do not know the field. */
+function checkContinuationHeaders({ headers }: CreateOptions): Record<string, string> | undefined {
+  const entries = headerEntries(headers);
+  const checked = checkHeaders(entries);
+
+  const reserved = entries.find(([name]) => RESERVED_HEADER.test(name));
+  if (reserved) throw invalid(`the header ${JSON.stringify(reserved[0])} is reserved`);
+  return entries.length > 0 ? checked : undefined;
 }
 
 export function checkAck(dialect: Dialect, member: Identifier, { error, ok, result }: AckOptions): Fields {

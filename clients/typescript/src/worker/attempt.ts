@@ -2,7 +2,9 @@
 
 import { Abort, unlessAborted, within } from "../abort.js";
 import { applyOnce, type Work } from "../apply.js";
+import type { ClaimedResult } from "../claim.js";
 import type { Connection } from "../connection.js";
+import type { Delivery } from "../delivery.js";
 import type { Driver } from "../drivers/driver.js";
 import { Reject, RetryAfter, SendoffError } from "../errors.js";
 import { BATCH_HEADER } from "../message.js";
@@ -47,6 +49,9 @@ export class Attempt {
   readonly batch: Batch;
   readonly #resources: Resources;
   readonly #abort = new Abort();
+  /** One for each message, in the batch's order. */
+  readonly #signals: Abort[];
+  readonly #results = new Map<Delivery, string>();
   #transaction: Promise<void> | undefined;
   /** What the latest call inside the transaction returned. It can outlast the rollback. */
   #working: unknown;
@@ -60,10 +65,17 @@ export class Attempt {
     this.#resources = resources;
     this.subscriber = subscriber;
     this.batch = batch;
-    batch.onAbort = () => {
-      this.#isCancelled = true;
-      this.#abort.signalOnly(new SendoffError("cancelled", "the batch was cancelled"));
-    };
+    this.#signals = batch.deliveries.length === 1 ? [this.#abort] : batch.deliveries.map(() => this.#abort.newPart());
+    batch.onAbort = (seq) => this.#cancel(seq);
+  }
+
+  #cancel(seq: number | undefined): void {
+    const { claims, deliveries } = this.batch;
+    const signalled = seq === undefined ? this.#abort : this.#signals[claims.findIndex((claim) => claim[0] === seq)];
+    const isMember = deliveries.some(({ headers }) => headers[BATCH_HEADER]);
+
+    this.#isCancelled = true;
+    signalled?.signalOnly(new SendoffError("cancelled", isMember ? "the message or its batch was cancelled" : "the message was cancelled"));
   }
 
   /** The relay gives the place of an overdue, exclusive assignment to another. */
@@ -113,8 +125,11 @@ export class Attempt {
     };
     const transact = (work: Work): Promise<void> => (this.#transaction = this.#inTurn(work));
     try {
-      await handle({ subscriber, driver, pool, contexts: this.#contexts(), abort: this.#abort, conclude, transact });
-      return applied;
+      await handle({ subscriber, driver, pool, contexts: this.#contexts(), results: this.#results, abort: this.#abort, conclude, transact });
+
+      // Without a transaction, the relay stores the result.
+      const unstored = this.#hasCommitted ? undefined : this.#claimedResults()[0];
+      return unstored ? { ...applied, result: unstored[1] } : applied;
     } catch (cause) {
       if (!this.#transaction && !verdictOf(cause) && isReadOnlyError(cause)) await this.#checkPool(cause);
       return this.#failed(cause);
@@ -126,7 +141,17 @@ export class Attempt {
 
   #contexts(): Handling["contexts"] {
     const { deliveries, attempts, giveUp } = this.batch;
-    return new Map(deliveries.map((delivery, index) => [delivery, Object.assign(new Context(this.#abort), attempts[index], giveUp)]));
+    return new Map(deliveries.map((delivery, index) => [delivery, Object.assign(new Context(this.#signals[index]!), attempts[index], giveUp)]));
+  }
+
+  /** A binary that sends no `sentAt` is older than results, so they are dropped. */
+  #claimedResults(): ClaimedResult[] {
+    const { deliveries, attempts, claims } = this.batch;
+
+    return [...this.#results].flatMap(([delivery, json]): ClaimedResult[] => {
+      const index = deliveries.indexOf(delivery);
+      return attempts[index]!.sentAt ? [[claims[index]!, json]] : [];
+    });
   }
 
   #failed(cause: unknown): Outcome {
@@ -177,7 +202,8 @@ export class Attempt {
     const abort = this.#abort;
     const { consumer, deliveries, claims } = this.batch;
     const { timeoutMs, isolation, log } = this.subscriber;
-    const supervisor = new Supervisor({ deadline: { timeoutMs: Math.min(timeoutMs, TRANSACTION_MS_MAX), abort }, claims, isolation, log });
+    const deadline = { timeoutMs: Math.min(timeoutMs, TRANSACTION_MS_MAX), abort };
+    const supervisor = new Supervisor({ deadline, claims, results: () => this.#claimedResults(), isolation, log });
     // A call has had its effect, so it must not be repeated for ever.
     const unstarted = this.subscriber.transaction ? "unavailable" : "disconnected";
     // It has timed out while it waited for its turn.

@@ -3,14 +3,14 @@
 import type { Delivery } from "../delivery.js";
 
 export interface HandlerContext {
-  /** Aborted when the attempt is abandoned, at its timeout or a stop. */
+  /** Aborted when the attempt is abandoned, at its timeout or a stop. A worker also aborts it if the message is cancelled with `abort`. */
   readonly signal: AbortSignal;
 }
 
 export interface MemberContext {
   /** The id of the message's batch. */
   readonly batch: string | undefined;
-  /** Sets the member's result, a small JSON value that commits with this attempt. Outside a batch it is dropped. */
+  /** Sets the message's result, a small JSON value that counts if this attempt succeeds. `onGiveUp` cannot set one. */
   readonly setResult: (result: unknown) => void;
 }
 
@@ -19,6 +19,8 @@ export interface AttemptContext extends HandlerContext, MemberContext {
   readonly attempt: number;
   /** Whether a failure quarantines the message. */
   readonly isLastAttempt: boolean;
+  /** When the message was sent, by the database's clock. Undefined in `runTick`, and with a binary before 0.1.7. */
+  readonly sentAt?: Date | undefined;
 }
 
 /** For a handler with `transaction: false`. */

@@ -32,6 +32,13 @@ const MEMBER_ATTEMPTS_MAX = 10;
 const WAIT_MS_MAX = 60_000;
 const CANCELLED: Ending = { outcome: "skipped", reason: "cancelled" };
 
+/** What a call needs besides its message. A tick is not in the outbox, so it has none of these. */
+interface Call {
+  seq?: bigint;
+  sentAt?: Date | undefined;
+  giveUp?: GiveUp;
+}
+
 export interface Setup {
   /** The worker's pool. */
   database: Connection;
@@ -92,6 +99,8 @@ export class Drain {
       if (await this.#round()) continue;
 
       if (leftMs === 0) {
+        // A started worker does this itself.
+        if (!this.#setup.progress) await this.#perform(this.#records.settleDeleted(this.#setup.subscribers));
         this.#warnOfUntakenTopics();
         return this.#calls + this.#workerCalls;
       }
@@ -152,7 +161,7 @@ export class Drain {
     const waiting = [...due].filter(([, message]) => !isTask(message) && !isCopy(message));
     const endings = await this.#perform(this.#records.alreadyAdmitted(subscribers));
     for (const subscriber of subscribers) {
-      if (subscriber.options.latest) await this.#perform(markSuperseded(dialect, subscriber, waiting, endings));
+      if (subscriber.options.latest) await this.#perform(markSuperseded(dialect, subscriber, waiting, endings, this.#records));
     }
 
     for (const [seq, message] of waiting) {
@@ -201,7 +210,7 @@ export class Drain {
 
     const endings = new Map<string, Ending>();
     for (const subscriber of subscribers) {
-      const ending = known.get(endingKey(seq, subscriber.name)) ?? (isCancelled ? CANCELLED : await this.#call(subscriber, asDelivered(message, batch)));
+      const ending = known.get(endingKey(seq, subscriber.name)) ?? (isCancelled ? CANCELLED : await this.#deliver(seq, subscriber, asDelivered(message, batch)));
       endings.set(subscriber.name, ending);
     }
 
@@ -215,8 +224,16 @@ export class Drain {
     this.#ended.add(seq);
   }
 
+  /** An earlier handler of the same round may have aborted the message. */
+  async #deliver(seq: bigint, subscriber: Subscriber, message: Delivery): Promise<Ending> {
+    const { sentAt, now, isAborted } = await this.#perform(this.#records.standing(seq));
+    if (isAborted) return CANCELLED;
+
+    return { ...(await this.#call(subscriber, message, { seq, sentAt })), startedAt: now };
+  }
+
   /** Throws every error, except that of a member that has failed for good. */
-  async #call(subscriber: Subscriber, message: Delivery, giveUp?: GiveUp): Promise<Ending> {
+  async #call(subscriber: Subscriber, message: Delivery, { seq, sentAt, giveUp }: Call = {}): Promise<Ending> {
     const { database, connection, attempt } = this.#setup;
     const isMember = Boolean(message.headers[BATCH_HEADER]);
     const isLastAttempt = attempt >= (subscriber.options.attemptsMax ?? (isMember ? MEMBER_ATTEMPTS_MAX : Infinity));
@@ -230,24 +247,36 @@ export class Drain {
       hasCommitted = true;
     };
 
+    const results = new Map<Delivery, string>();
+    const keepResult = async (): Promise<void> => {
+      const json = results.get(message);
+      if (json !== undefined && seq !== undefined) await this.#perform(this.#records.recordResult(seq, subscriber.name, json));
+    };
+
     try {
       await handle({
         subscriber: counting(subscriber, () => this.#calls++),
         driver: this.#driver,
         pool: asPool(connection),
-        contexts: new Map([[message, { signal: new AbortController().signal, attempt, isLastAttempt, ...giveUp }]]),
+        contexts: new Map([[message, { signal: new AbortController().signal, attempt, isLastAttempt, sentAt, ...giveUp }]]),
+        results,
         transact,
       });
-      return { outcome: "handled", failedAttempts: attempt - 1 };
     } catch (thrown) {
+      // The next drain finds the message in the inbox, and does not call the handler again.
+      if (hasCommitted) await keepResult();
+
       const reason = giveUpReason(thrown, isLastAttempt);
       if (!reason || giveUp || hasCommitted) throw thrown;
 
       const error = describe(thrown).error ?? null;
-      if (subscriber.options.onGiveUp) await this.#call(givingUp(subscriber), message, { reason, error, attempts: attempt });
+      if (subscriber.options.onGiveUp) await this.#call(givingUp(subscriber), message, { sentAt, giveUp: { reason, error, attempts: attempt } });
       if (!isMember) throw thrown;
       return { outcome: "discarded", failedAttempts: attempt, reason, error };
     }
+
+    await keepResult();
+    return { outcome: "handled", failedAttempts: attempt - 1 };
   }
 }
 

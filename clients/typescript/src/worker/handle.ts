@@ -21,6 +21,8 @@ export interface Handling {
   /** For a handler without a transaction. */
   pool: object;
   contexts: Map<Delivery, Omit<AttemptContext, keyof MemberContext> & Partial<GiveUp>>;
+  /** Receives the JSON of each result when its handler has succeeded, before any commit. */
+  results: Map<Delivery, string>;
   /** Ends the wait for an `aroundTransaction` that hangs. */
   abort?: Abort;
   /** Calls `work` for each message that is new, in one transaction. */
@@ -69,7 +71,7 @@ async function wrap(option: string, hook: (run: Step) => unknown, work: Step): P
 
 async function callAll(handling: Handling, spans: Map<Delivery, AttemptSpan>): Promise<void> {
   const { subscriber, driver, contexts } = handling;
-  const results = new Results(driver.dialect, subscriber.name);
+  const results = new Results(driver.dialect, subscriber.name, handling.results);
   function contextOf(message: Delivery): AttemptContext {
     const given = contexts.get(message)!;
     return Object.assign(given, results.context(message, given.reason !== undefined));
@@ -87,6 +89,7 @@ async function callAll(handling: Handling, spans: Map<Delivery, AttemptSpan>): P
   const message = contexts.keys().next().value!;
   await tolerating(() => callFirst({ ...handling, transact }, message, contextOf(message)), () => !results.isCommitted);
   if (results.needTransaction) await transact(() => {});
+  else if (!results.isCommitted) results.accept(message);
 }
 
 async function callFirst({ subscriber, driver, pool, transact }: Handling, message: Delivery, given: AttemptContext): Promise<void> {

@@ -3,7 +3,7 @@
 export interface Binary {
   path: string;
   /** The one to speak with it. */
-  protocol: 1 | 2 | 3 | 4;
+  protocol: 1 | 2 | 3 | 4 | 5;
 }
 
 export interface Program {

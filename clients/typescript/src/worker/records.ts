@@ -2,12 +2,19 @@
 
 import { randomInt } from "node:crypto";
 import type { Dialect } from "../drivers/driver.js";
+import { toDate } from "../message-details.js";
 import { bindText, execute, type Operation, qualified, query, readText } from "../operation.js";
 import { hasTable } from "../schema.js";
+import { bindParameter, type Parameter, readColumn } from "../shared-query.js";
 import { NOW } from "./clock.js";
-import type { Subscriber } from "./subscriber.js";
+import { type Subscriber, takes } from "./subscriber.js";
 
 const INTEGER: Record<Dialect, string> = { postgres: "?::text::bigint", mysql: "CAST(? AS SIGNED)", sqlite: "CAST(? AS INTEGER)" };
+const TEXT: Record<Dialect, string> = { postgres: "?::text", mysql: "?", sqlite: "?" };
+/** The `sent_at` of a delivery of the outbox's message `o`. With the source and id, it identifies the message. */
+const DELIVERY_TIME = "CASE WHEN o.due_at > o.created_at THEN o.due_at ELSE o.created_at END";
+
+type Privilege = "select" | "insert" | "update";
 
 export interface Ending {
   outcome: "handled" | "duplicate" | "superseded" | "skipped" | "discarded";
@@ -15,6 +22,17 @@ export interface Ending {
   /** For a member that has failed. */
   reason?: string;
   error?: string | null;
+  /** When its handler was called, in microseconds by the database's clock. */
+  startedAt?: string | undefined;
+}
+
+/** A message of the outbox, just before a subscriber's turn. */
+export interface Standing {
+  /** Undefined if the message has left the outbox. */
+  sentAt: Date | undefined;
+  /** The database's clock, in microseconds. */
+  now: string | undefined;
+  isAborted: boolean;
 }
 
 /** By `endingKey`. */
@@ -27,6 +45,7 @@ export function endingKey(seq: bigint, subscriber: string): string {
 export class Records {
   readonly #dialect: Dialect;
   readonly #allowed = new Map<string, boolean>();
+  #hasResultTable: boolean | undefined;
 
   constructor(dialect: Dialect) {
     this.#dialect = dialect;
@@ -58,29 +77,102 @@ export class Records {
     return (yield* query(`${sql} LIMIT 1`)).length > 0;
   }
 
+  *standing(seq: bigint): Operation<Standing> {
+    const dialect = this.#dialect;
+    const isAborted = (yield* this.#isAllowed("select", "outbox_abort"))
+      ? `(SELECT 1 FROM ${qualified(dialect, "outbox_abort")} a WHERE a.id = o.id AND a.source = o.source AND a.sent_at = ${micros(dialect, DELIVERY_TIME)})`
+      : "0";
+
+    const [row = {}] = yield* query(
+      `SELECT ${micros(dialect, "o.created_at")} AS sent, ${micros(dialect, NOW[dialect])} AS now, ${isAborted} AS aborted
+        FROM ${qualified(dialect, "outbox")} o WHERE o.seq = ${INTEGER[dialect]}`,
+      [String(seq)],
+    );
+    return { sentAt: toDate(readColumn(row, "sent")) ?? undefined, now: readColumn(row, "now") ?? undefined, isAborted: Number(row["aborted"]) === 1 };
+  }
+
   /** Call it while the message is in the outbox. */
-  *recordOutcome(seq: bigint, subscriber: string, { outcome, failedAttempts = 0, error }: Ending): Operation<void> {
+  *recordOutcome(seq: bigint, subscriber: string, { outcome, failedAttempts = 0, error, startedAt }: Ending): Operation<void> {
     if (!(yield* this.#isAllowed("insert", "outbox_outcome"))) return;
 
     const dialect = this.#dialect;
-    const isPostgres = dialect === "postgres";
-    // PostgreSQL's workers take the next seq, and would wait for a test's transaction that has taken it too.
-    const ownSeq = isPostgres ? String(-randomInt(1, 2 ** 48)) : null;
-    const times = [NOW[dialect], "created_at"].map((time) => (isPostgres ? `(extract(epoch FROM ${time}) * 1000000)::bigint` : time));
-    const text = isPostgres ? "?::text" : "?";
-    const copied = `id, source, topic, ${isPostgres ? "key" : "`key`"}`;
-    const values = [ownSeq, String(failedAttempts), outcome, subscriber, error ? JSON.stringify([{ error }]) : null, String(seq)];
+    const columns: Record<string, string> = {
+      seq: INTEGER[dialect],
+      attempts: INTEGER[dialect],
+      outcome: TEXT[dialect],
+      subscriber: TEXT[dialect],
+      failures: TEXT[dialect],
+      ended_at: micros(dialect, NOW[dialect]),
+      topic: "o.topic",
+      [keyColumn(dialect)]: `o.${keyColumn(dialect)}`,
+    };
+    const values = [outcomeSeq(dialect), failedAttempts, outcome, subscriber, error ? JSON.stringify([{ error }]) : null];
 
+    // These columns came with the table of results.
+    if (yield* this.#hasResults()) {
+      columns["created_at"] = `CASE WHEN o.due_at > o.created_at THEN ${micros(dialect, "o.created_at")} END`;
+      columns["started_at"] = INTEGER[dialect];
+      values.push(startedAt ? Number(startedAt) : null);
+    }
+    yield* this.#insertFor(seq, "outbox_outcome", columns, values);
+  }
+
+  /** Call it while the message is in the outbox. */
+  *recordResult(seq: bigint, subscriber: string, json: string): Operation<void> {
+    if (!(yield* this.#isAllowed("insert", "outbox_result"))) return;
+
+    const dialect = this.#dialect;
+    const columns = { seq: INTEGER[dialect], subscriber: TEXT[dialect], result: TEXT[dialect], kept_at: micros(dialect, NOW[dialect]) };
+    yield* this.#insertFor(seq, "outbox_result", columns, [unusedSeq(), subscriber, json]);
+  }
+
+  /** Records the delayed messages that an abort has deleted as skipped by their subscribers. */
+  *settleDeleted(subscribers: Subscriber[]): Operation<void> {
+    for (const [privilege, table] of [["select", "outbox_abort"], ["update", "outbox_abort"], ["insert", "outbox_outcome"]] as const) {
+      if (!(yield* this.#isAllowed(privilege, table))) return;
+    }
+
+    const dialect = this.#dialect;
+    const aborts = qualified(dialect, "outbox_abort");
+    const now = micros(dialect, NOW[dialect]);
+    const copied = `id, source, topic, ${keyColumn(dialect)}, sent_at, created_at`;
+    const isPending = "settled_at = 0 AND is_deleted = 1";
+    const isThis = `id = ${TEXT[dialect]} AND source = ${TEXT[dialect]} AND ${isPending}`;
+
+    for (const row of yield* query(`SELECT DISTINCT id, source, topic FROM ${aborts} WHERE ${isPending}`)) {
+      const takers = subscribers.filter((one) => takes(one, readText(row["topic"])!));
+      // Another worker's drain may take its topic.
+      if (takers.length === 0) continue;
+
+      const name = [row["id"], row["source"]].map((column) => bindText(dialect, readText(column)));
+      for (const subscriber of takers) {
+        yield* execute(
+          `INSERT INTO ${qualified(dialect, "outbox_outcome")} (seq, subscriber, attempts, outcome, ended_at, ${copied})
+            SELECT ${INTEGER[dialect]}, ${TEXT[dialect]}, 0, 'skipped', ${now}, ${copied} FROM ${aborts} WHERE ${isThis} ORDER BY requested_at DESC LIMIT 1`,
+          [bindParameter(dialect, outcomeSeq(dialect)), subscriber.name, ...name],
+        );
+      }
+      yield* execute(`UPDATE ${aborts} SET settled_at = ${now} WHERE ${isThis}`, name);
+    }
+  }
+
+  /** Inserts a row that names the outbox's message with this seq. `columns` has each other column's expression. */
+  *#insertFor(seq: bigint, table: string, columns: Record<string, string>, values: Parameter[]): Operation<void> {
+    const dialect = this.#dialect;
     yield* execute(
-      `INSERT INTO ${qualified(dialect, "outbox_outcome")} (seq, attempts, outcome, subscriber, failures, ended_at, sent_at, ${copied})
-        SELECT ${INTEGER[dialect]}, ${INTEGER[dialect]}, ${text}, ${text}, ${text}, ${times.join(", ")}, ${copied}
-        FROM ${qualified(dialect, "outbox")} WHERE seq = ${INTEGER[dialect]}`,
-      values.map((value) => bindText(dialect, value)),
+      `INSERT INTO ${qualified(dialect, table)} (${Object.keys(columns).join(", ")}, id, source, sent_at)
+        SELECT ${Object.values(columns).join(", ")}, o.id, o.source, ${micros(dialect, DELIVERY_TIME)}
+        FROM ${qualified(dialect, "outbox")} o WHERE o.seq = ${INTEGER[dialect]}`,
+      [...values, seq].map((value) => bindParameter(dialect, value)),
     );
   }
 
+  *#hasResults(): Operation<boolean> {
+    return (this.#hasResultTable ??= yield* hasTable(this.#dialect, qualified(this.#dialect, "outbox_result")));
+  }
+
   /** A drain also works for a role without the privilege, and on an older schema without the table. */
-  *#isAllowed(privilege: "select" | "insert", table: string): Operation<boolean> {
+  *#isAllowed(privilege: Privilege, table: string): Operation<boolean> {
     const key = `${privilege} ${table}`;
     const isAllowed = this.#allowed.get(key) ?? (yield* hasPrivilege(this.#dialect, privilege, qualified(this.#dialect, table)));
     this.#allowed.set(key, isAllowed);
@@ -93,7 +185,25 @@ export function* deleteMessage(dialect: Dialect, seq: bigint): Operation<void> {
   yield* execute(`DELETE FROM ${qualified(dialect, "outbox")} WHERE seq = ${INTEGER[dialect]}`, [String(seq)]);
 }
 
-function* hasPrivilege(dialect: Dialect, privilege: string, table: string): Operation<boolean> {
+/** Converts a time of the outbox to the unit of the other tables. */
+function micros(dialect: Dialect, time: string): string {
+  return dialect === "postgres" ? `(extract(epoch FROM ${time}) * 1000000)::bigint` : time;
+}
+
+function keyColumn(dialect: Dialect): string {
+  return dialect === "postgres" ? "key" : "`key`";
+}
+
+/** PostgreSQL's workers take the next seq, and would wait for a test's transaction that has taken it too. */
+function outcomeSeq(dialect: Dialect): number | null {
+  return dialect === "postgres" ? unusedSeq() : null;
+}
+
+function unusedSeq(): number {
+  return -randomInt(1, 2 ** 48);
+}
+
+function* hasPrivilege(dialect: Dialect, privilege: Privilege, table: string): Operation<boolean> {
   if (dialect === "sqlite") return yield* hasTable(dialect, table);
 
   const sql = {

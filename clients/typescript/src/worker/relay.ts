@@ -7,6 +7,7 @@ import type { Claim } from "../claim.js";
 import { type Delivery, withJson } from "../delivery.js";
 import { SendoffError } from "../errors.js";
 import type { Fields, Level, Log } from "../log.js";
+import { toDate } from "../message-details.js";
 import { isCalledByHandler } from "./caller.js";
 import type { GiveUp } from "./context.js";
 import type { Binary, Program } from "./program.js";
@@ -20,6 +21,8 @@ export interface Result {
   error?: string;
   detail?: string;
   stack?: string;
+  /** The JSON of the handler's result, if no transaction has stored it. */
+  result?: string;
 }
 
 export interface Batch {
@@ -29,11 +32,11 @@ export interface Batch {
   /** Its successor must not start while its handler runs, even after a rollback. */
   isExclusive: boolean;
   deliveries: Delivery[];
-  attempts: { attempt: number; isLastAttempt: boolean }[];
+  attempts: { attempt: number; isLastAttempt: boolean; sentAt: Date | undefined }[];
   /** The binary of 0.1.3 sends none. */
   claims: Claim[];
-  /** Called if a message's barrier is cancelled with `abort`. */
-  onAbort?: () => void;
+  /** Called if a message or its barrier is cancelled with `abort`. Without a seq, it applies to every message. */
+  onAbort?: (seq?: number) => void;
   /** On SQLite, the relay spaces out all workers' transactions, so that the application can write too. */
   writeTurn?: { take(): Promise<void>; end(): void };
   onTurn?: () => void;
@@ -54,6 +57,7 @@ type Delivered = Omit<Delivery, "body" | "json"> & {
   claim?: number;
   attempt?: number;
   last_attempt?: boolean;
+  sent_at_us?: number;
   give_up?: GiveUp;
 };
 
@@ -67,6 +71,7 @@ type Line =
   | { type: "log"; level: Level; message: string; fields: Fields }
   | { type: "error"; error: string }
   | { type: "abort"; id: number }
+  | { type: "abort_message"; id: number; seq: number }
   | { type: "turn"; id: number }
   | { type: "deliver"; id: number; subscriber: string; consumer?: string; exclusive?: boolean; takes_turns?: boolean; messages: Delivered[] };
 
@@ -161,6 +166,8 @@ export class Relay {
       }
       case "abort":
         return this.#unanswered.get(line.id)?.onAbort?.();
+      case "abort_message":
+        return this.#unanswered.get(line.id)?.onAbort?.(line.seq);
       case "turn":
         return this.#unanswered.get(line.id)?.onTurn?.();
       case "probe":
@@ -231,8 +238,8 @@ export class Relay {
 function batchOf(line: Line & { type: "deliver" }): Batch {
   const { messages, consumer = line.subscriber, exclusive: isExclusive = false } = line;
   const batch: Batch = { id: line.id, consumer, isExclusive, giveUp: messages[0]?.give_up, deliveries: [], attempts: [], claims: [] };
-  for (const { id, source, topic, key, headers, body, seq, claim, attempt = 1, last_attempt: isLastAttempt = false } of messages) {
-    batch.attempts.push({ attempt, isLastAttempt });
+  for (const { id, source, topic, key, headers, body, seq, claim, attempt = 1, last_attempt: isLastAttempt = false, sent_at_us: sentAtUs = null } of messages) {
+    batch.attempts.push({ attempt, isLastAttempt, sentAt: toDate(sentAtUs) ?? undefined });
     batch.deliveries.push(withJson({ id, source, topic, key, headers, body: Buffer.from(body, "base64") }));
     if (seq !== undefined && claim !== undefined) batch.claims.push([seq, claim]);
   }

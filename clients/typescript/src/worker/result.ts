@@ -1,4 +1,4 @@
-// The result that a member's handler sets. Its transaction stores it, until the member is resolved.
+// The results that handlers set. A member's transaction also stores its result for the batch, until the member is resolved.
 
 import { toOutcome } from "../barrier/outcome.js";
 import type { Connection } from "../connection.js";
@@ -15,14 +15,16 @@ export class Results {
   readonly #json = new Map<Delivery, string>();
   readonly #dialect: Dialect;
   readonly #subscriber: string;
+  readonly #accepted: Map<Delivery, string>;
 
-  constructor(dialect: Dialect, subscriber: string) {
+  constructor(dialect: Dialect, subscriber: string, accepted: Map<Delivery, string>) {
     this.#dialect = dialect;
     this.#subscriber = subscriber;
+    this.#accepted = accepted;
   }
 
   get needTransaction(): boolean {
-    return this.#json.size > 0 && !this.isCommitted;
+    return !this.isCommitted && [...this.#json.keys()].some(({ headers }) => headers[BATCH_HEADER]);
   }
 
   context(message: Delivery, isGivingUp: boolean): MemberContext {
@@ -30,15 +32,23 @@ export class Results {
     const setResult = (result: unknown = null): void => {
       if (this.isCommitted) throw invalid("set the result before the handler's transaction ends");
       toOutcome(this.#dialect, true, undefined, result);
-      if (batch && !isGivingUp) this.#json.set(message, toJson("the result", result));
+      if (!isGivingUp) this.#json.set(message, toJson("the result", result));
     };
     return { batch, setResult };
   }
 
-  /** Returns a promise if there is a result and the driver is asynchronous. */
-  store(tx: object, message: Delivery): unknown {
+  /** Passes on the result of a handler that has succeeded. */
+  accept(message: Delivery): void {
     const json = this.#json.get(message);
-    if (json === undefined) return undefined;
+    if (json !== undefined) this.#accepted.set(message, json);
+  }
+
+  /** Accepts a result inside its transaction. Returns a promise if it is a member's and the driver is asynchronous. */
+  store(tx: object, message: Delivery): unknown {
+    this.accept(message);
+
+    const json = this.#json.get(message);
+    if (json === undefined || !message.headers[BATCH_HEADER]) return undefined;
     return run(tx as Connection, (dialect) => {
       const row = `INTO ${qualified(dialect, "barrier_result")} VALUES (?, ?, ?, ?)`;
       const values = [message.headers[BATCH_HEADER]!, message.id, this.#subscriber, json].map((text) => bindText(dialect, text));

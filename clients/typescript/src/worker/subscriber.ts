@@ -33,6 +33,8 @@ export interface SubscribeOptions<Tx = unknown, M = Delivery> {
   waitMs?: number | undefined;
   /** Lets a key go on after one of its messages is quarantined. */
   continueAfterGiveUp?: boolean | undefined;
+  /** Discards a message once it has been quarantined for this long, which frees its key. At least 1000. Default: never. */
+  discardAfterMs?: number | undefined;
   /** Runs in a transaction of its own, once each time that a message is quarantined. */
   onGiveUp?: ((tx: Tx, message: M, context: GiveUpContext) => unknown) | undefined;
 }
@@ -65,6 +67,7 @@ const DAY_MS = 86_400_000;
 /** The binary checks their values. */
 const PROTOCOL_3_OPTIONS = ["latest", "waitMs", "continueAfterGiveUp"] as const;
 const PROTOCOL_4_OPTIONS = ["periodMaxMs", "broker"] as const;
+const PROTOCOL_5_OPTIONS = ["discardAfterMs"] as const;
 
 export function subscriber(driver: Driver, given: Omit<Subscriber, "isolation" | "transaction" | "timeoutMs">): Subscriber {
   const { name, topics, schedule, work, options } = given;
@@ -90,7 +93,7 @@ export function subscriber(driver: Driver, given: Omit<Subscriber, "isolation" |
 
 function checkSubscribeOptions(options: Options): void {
   const limits = { attemptsMax: 2 ** 31 - 1, timeoutMs: DAY_MS, batchMax: 100, concurrency: 1000, backoffFirstMs: DAY_MS, backoffMaxMs: DAY_MS };
-  checkOptions("the subscriber's options", options, [...Object.keys(limits), "transaction", "isolation", "onGiveUp", ...PROTOCOL_3_OPTIONS, ...PROTOCOL_4_OPTIONS]);
+  checkOptions("the subscriber's options", options, [...Object.keys(limits), "transaction", "isolation", "onGiveUp", ...PROTOCOL_3_OPTIONS, ...PROTOCOL_4_OPTIONS, ...PROTOCOL_5_OPTIONS]);
   const { transaction = true, batchMax = 1, backoffFirstMs = 1, backoffMaxMs = DAY_MS, isolation, onGiveUp } = options;
   if (typeof transaction !== "boolean") throw invalid("transaction must be true or false");
   if (transaction) limits.timeoutMs = TRANSACTION_MS_MAX;
@@ -99,7 +102,9 @@ function checkSubscribeOptions(options: Options): void {
   }
   if (isolation !== undefined && !ISOLATIONS.includes(isolation)) throw invalid(`isolation must be one of ${ISOLATIONS.join(", ")}`);
   // JSON would turn NaN into null, which means no limit.
-  if (!Number.isInteger(options.periodMaxMs ?? 0)) throw invalid("periodMaxMs must be a whole number");
+  for (const name of ["periodMaxMs", "discardAfterMs"] as const) {
+    if (!Number.isInteger(options[name] ?? 0)) throw invalid(`${name} must be a whole number`);
+  }
   if (batchMax > 1 && !transaction) throw invalid("batchMax needs a transaction");
   if (backoffFirstMs > backoffMaxMs) throw invalid("backoffFirstMs must not exceed backoffMaxMs");
   if (onGiveUp !== undefined && typeof onGiveUp !== "function") throw invalid("onGiveUp must be a function");
@@ -124,6 +129,7 @@ export function registration({ name, topics, schedule, transaction, timeoutMs, o
     continue_after_give_up: options.continueAfterGiveUp || undefined,
     period_max_ms: options.periodMaxMs,
     broker: options.broker,
+    discard_after_ms: options.discardAfterMs,
   };
 }
 
@@ -131,12 +137,17 @@ export function registration({ name, topics, schedule, transaction, timeoutMs, o
 interface Feature {
   subscriber: string;
   option: string;
-  protocol: 3 | 4;
+  protocol: 3 | 4 | 5;
   version: string;
 }
 
 /** Finds the option that needs the newest binary. */
 export function newestFeature(subscribers: Subscriber[]): Feature | undefined {
+  for (const { name, options } of subscribers) {
+    const option = PROTOCOL_5_OPTIONS.find((key) => options[key] !== undefined);
+    if (option) return { subscriber: name, option, protocol: 5, version: "0.1.7" };
+  }
+
   for (const { name, options } of subscribers) {
     const option = PROTOCOL_4_OPTIONS.find((key) => options[key] !== undefined);
     if (option) return { subscriber: name, option, protocol: 4, version: "0.1.6" };
