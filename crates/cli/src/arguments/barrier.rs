@@ -84,6 +84,9 @@ pub(crate) struct CreateArguments {
     /// Topic of the message sent on completion (the continuation); none by default
     #[arg(long, value_name = "TOPIC")]
     pub(crate) continue_with: Option<String>,
+    /// A header of the continuation; may be repeated
+    #[arg(long = "header", value_name = "NAME=VALUE", requires = "continue_with")]
+    pub(crate) headers: Vec<String>,
     /// Time until the deadline; by default it only marks the barrier overdue
     #[arg(long, value_name = "DURATION")]
     pub(crate) deadline: Option<String>,

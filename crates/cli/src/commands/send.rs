@@ -58,7 +58,8 @@ impl Envelope {
     }
 }
 
-fn headers(pairs: &[String]) -> Result<Headers> {
+/// Reads the values of `--header`.
+pub(super) fn headers(pairs: &[String]) -> Result<Headers> {
     let mut headers = Headers::new();
     for pair in pairs {
         let Some((name, value)) = pair.split_once('=') else {

@@ -9,6 +9,7 @@ mod barrier;
 mod barrier_change;
 #[cfg(feature = "nats")]
 mod barrier_consume;
+mod barrier_headers;
 mod barrier_lines;
 mod barrier_refusals;
 #[cfg(all(feature = "kafka", feature = "nats", feature = "rabbitmq", feature = "redis"))]

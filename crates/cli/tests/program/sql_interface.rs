@@ -90,6 +90,28 @@ fn committed_commands_are_applied_in_order_and_repeats_change_nothing() {
 }
 
 #[test]
+fn a_create_command_gives_the_continuation_headers() {
+    let create = r#"{"members":[],"continue_with":"done","headers":{"tenant":"acme"}}"#;
+    on_both(|application| {
+        application.commit(&[
+            ("create", "b", create),
+            ("create", "b", create),
+            ("create", "b", &create.replace("acme", "other")),
+            ("create", "c", &create.replace("tenant", "sendoff-batch")),
+            ("cancel", "b", ""),
+        ]);
+        let mut errors = application.relay("lanes");
+        errors.sort();
+        let codes: Vec<_> = errors.iter().map(|error| error.split(':').next().unwrap()).collect();
+        assert_eq!(codes, ["conflict", "invalid"]);
+
+        let continuations = application.folder.deliveries("out.jsonl");
+        assert_eq!(continuations.len(), 1);
+        assert_eq!(continuations[0]["headers"]["tenant"], "acme");
+    });
+}
+
+#[test]
 fn a_refused_command_is_quarantined_and_holds_back_nothing() {
     on_both(|application| {
         application.commit(&[

@@ -38,6 +38,25 @@ pub async fn what_is_complete_cannot_be_cancelled<S: Subject>() -> Result<()> {
     Ok(())
 }
 
+/// It may be an empty batch, which its continuation cancels. It keeps its reason and its continuation.
+pub async fn a_barrier_without_members_can_always_be_cancelled<S: Subject>() -> Result<()> {
+    let fixture = Fixture::<S>::new().await?;
+    fixture.create(plan("ended", [""; 0])).await?;
+    fixture.create(plan("open", [""; 0]).unsealed()).await?;
+
+    for _ in 0..2 {
+        assert!(fixture.change("ended", Change::Cancel).await?.complete);
+        assert!(!fixture.change("open", Change::Cancel).await?.complete);
+    }
+
+    assert_eq!(fixture.status("ended").await?.reason, Some(Reason::All));
+    assert_eq!(fixture.status("open").await?.state, BarrierState::Cancelled);
+    let continued = continuation(&only(fixture.deliver().await?));
+    assert_eq!(continued.barrier, "ended");
+    assert!(fixture.hydrate(&continued).await?.is_some());
+    Ok(())
+}
+
 /// An unsealed barrier completes only once it is sealed, even if every member is resolved.
 pub async fn a_growing_list_completes_after_its_seal<S: Subject>() -> Result<()> {
     let fixture = Fixture::<S>::new().await?;

@@ -4,10 +4,10 @@ use crate::cases::check;
 
 /// The number of cases in the suite. A case that is written but not listed fails every store's
 /// run.
-pub const CASES: usize = 96;
+pub const CASES: usize = 103;
 
 /// The source files, used to count the cases written.
-const SOURCES: [&str; 14] = [
+const SOURCES: [&str; 15] = [
     include_str!("create.rs"),
     include_str!("ack.rs"),
     include_str!("batch.rs"),
@@ -18,6 +18,7 @@ const SOURCES: [&str; 14] = [
     include_str!("change.rs"),
     include_str!("reopen.rs"),
     include_str!("nest.rs"),
+    include_str!("headers.rs"),
     include_str!("order.rs"),
     include_str!("probe.rs"),
     include_str!("read.rs"),
@@ -118,6 +119,7 @@ macro_rules! barrier_suite {
             change {
                 a_cancelled_barrier_ends_without_a_continuation
                 what_is_complete_cannot_be_cancelled
+                a_barrier_without_members_can_always_be_cancelled
                 a_growing_list_completes_after_its_seal
                 the_last_member_completes_a_sealed_list
                 an_empty_list_completes_when_it_is_sealed
@@ -146,6 +148,14 @@ macro_rules! barrier_suite {
                 a_child_goes_no_later_than_its_parent
                 #[needs(NestedDeadlines)]
                 descendants_report_before_a_deadline
+            }
+            headers {
+                every_continuation_has_the_plans_headers
+                an_empty_barriers_continuation_has_its_headers
+                a_plan_cannot_replace_sendoffs_headers
+                the_first_creations_headers_stay
+                nested_barriers_share_no_headers
+                a_plans_headers_have_at_most_65536_bytes
             }
             order {
                 any_order_of_steps_ends_as_the_model_does

@@ -15,6 +15,7 @@ pub mod create;
 pub mod deadline;
 pub mod evidence;
 mod fixture;
+pub mod headers;
 mod keys;
 pub mod lifetime;
 mod list;

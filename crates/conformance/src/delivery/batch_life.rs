@@ -208,8 +208,13 @@ pub async fn an_ended_batch_can_be_cancelled<S: Subject>() -> Result<()> {
 
     client.create("empty", &[], Policy::at_least(1, Counting::Resolved)).await?;
     assert_eq!(client.reason("empty").await?, Some(Reason::Unmet));
+    assert_eq!(client.refusal("empty", barrier::Change::Cancel).await?, None);
+
+    client.create("no-batch", &["a"], Policy::all()).await?;
+    let exclusion = barrier::Change::Exclude(barrier::MemberName::new("a")?);
+    assert_eq!(client.refusal("no-batch", exclusion).await?, None);
     assert_eq!(
-        client.refusal("empty", barrier::Change::Cancel).await?,
+        client.refusal("no-batch", barrier::Change::Cancel).await?,
         Some(RefusalCode::Conflict)
     );
     Ok(())

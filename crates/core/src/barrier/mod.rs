@@ -17,6 +17,7 @@ mod blocking;
 mod command;
 mod facade;
 mod failed;
+mod headers;
 mod json;
 mod keys;
 pub(crate) mod late;

@@ -10,7 +10,7 @@ use super::name::{BarrierId, MemberName, check, digest};
 use super::policy::Policy;
 use super::refusal::{Refusal, RefusalCode};
 use super::{Answer, LAST_ACK_BEFORE, LIVES, MEMBERS_MAX, STATE_BYTES_MAX};
-use crate::message::{Message, TopicPattern};
+use crate::message::{Headers, Message, TopicPattern};
 
 /// The maximum size of a probe, in bytes.
 const PROBE_BYTES_MAX: usize = 16_384;
@@ -32,6 +32,7 @@ pub struct Plan {
     id: BarrierId,
     members: Vec<Member>,
     continue_with: Option<String>,
+    headers: Headers,
     state: Option<Json>,
     deadline: Option<Duration>,
     on_deadline: OnDeadline,
@@ -93,6 +94,7 @@ impl Plan {
                 id,
                 members: Vec::new(),
                 continue_with: None,
+                headers: Headers::new(),
                 state: None,
                 deadline: None,
                 on_deadline: OnDeadline::Mark,
@@ -131,6 +133,12 @@ impl Plan {
     #[must_use]
     pub fn continue_with(&self) -> Option<&str> {
         self.continue_with.as_deref()
+    }
+
+    /// The headers that the continuation has in addition to Sendoff's own.
+    #[must_use]
+    pub fn headers(&self) -> &Headers {
+        &self.headers
     }
 
     /// The state to pass to the continuation.
@@ -233,6 +241,21 @@ impl PlanBuilder {
         self
     }
 
+    /// Sets a header of the continuation; an earlier value of the same name is replaced.
+    ///
+    /// The default limits of a message's headers apply. A header that Sendoff sets on the continuation is
+    /// ignored, and any other name that starts with `sendoff-` is refused.
+    pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.plan.headers.set(name, value);
+        self
+    }
+
+    /// Sets all of the continuation's headers at once. See [`Self::header`].
+    pub fn headers(mut self, headers: Headers) -> Self {
+        self.plan.headers = headers;
+        self
+    }
+
     /// Sets the state to pass to the continuation.
     pub fn state(mut self, state: Json) -> Self {
         self.plan.state = Some(state);
@@ -308,6 +331,7 @@ impl PlanBuilder {
         if plan.state.as_ref().is_some_and(|state| state.as_str().len() > STATE_BYTES_MAX) {
             plan.state = plan.state.map(Json::compact);
         }
+        plan.headers = super::headers::checked(&plan.headers)?;
         plan.check()?;
         Ok(plan)
     }

@@ -10,7 +10,7 @@ use super::name::BarrierId;
 use super::outcome::Outcome;
 use super::status::Reason;
 use crate::error::{Error, ErrorKind, Result};
-use crate::message::Message;
+use crate::message::{Headers, Limits, Message};
 use crate::publisher::{PublishClass, PublishError};
 use crate::text::{counted, plural};
 use crate::time::Timestamp;
@@ -71,11 +71,28 @@ impl Continuation {
     /// # Errors
     /// As [`crate::message::MessageBuilder::build`]. It cannot fail if the plan was valid.
     pub fn message(&self, incarnation: &str, topic: &str) -> Result<Message> {
+        self.message_with_headers(incarnation, topic, Headers::new())
+    }
+
+    /// Like [`Self::message`], with the [`super::Plan::headers`].
+    ///
+    /// # Errors
+    /// As [`Self::message`].
+    #[doc(hidden)]
+    pub fn message_with_headers(
+        &self,
+        incarnation: &str,
+        topic: &str,
+        headers: Headers,
+    ) -> Result<Message> {
         let reason = self.reason.map_or("", Reason::as_str);
         let id = self.id()?;
         Message::builder(Self::SOURCE, topic)
             .id(continuation_id(&id, incarnation, self.epoch, reason))
             .key(self.barrier.as_str())
+            // The plan's headers may have used up the limit before Sendoff adds its own.
+            .limits(Limits::UNBOUNDED)
+            .headers(headers)
             .header("content-type", "application/json")
             .header(Self::HEADER_BARRIER, self.barrier.as_str())
             .header(Self::HEADER_EPOCH, self.epoch.to_string())

@@ -6,7 +6,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use crate::barrier::plain::{BarrierCounts, Found, Header};
 use crate::barrier::{BarrierId, EVIDENCE_MAX, Evidence, Json, MemberName, Outcome};
-use crate::message::TopicPattern;
+use crate::message::{Headers, TopicPattern};
 use crate::store::delivery::Cancellation;
 
 /// All barriers.
@@ -22,6 +22,7 @@ pub(super) struct BarrierTables {
 pub(super) struct StoredBarrier {
     pub(super) header: Header,
     pub(super) state: Option<Json>,
+    pub(super) continuation_headers: Headers,
     pub(super) answered_by: Vec<TopicPattern>,
     pub(super) cancellation: Option<Cancellation>,
     pub(super) counts: BarrierCounts,
@@ -102,6 +103,7 @@ impl Session {
         let barrier = StoredBarrier {
             header: Header { no, ..header.clone() },
             state: state.cloned(),
+            continuation_headers: Headers::new(),
             answered_by: Vec::new(),
             cancellation: None,
             counts: BarrierCounts::default(),
@@ -125,6 +127,13 @@ impl Session {
     pub(super) fn set_answered_by(&mut self, no: i64, topics: &[TopicPattern]) {
         if let Some(barrier) = self.tables.barriers.get_mut(&no) {
             barrier.answered_by = topics.to_vec();
+        }
+    }
+
+    /// As with [`Self::set_answered_by`], there is nothing to undo.
+    pub(super) fn set_continuation_headers(&mut self, no: i64, headers: &Headers) {
+        if let Some(barrier) = self.tables.barriers.get_mut(&no) {
+            barrier.continuation_headers = headers.clone();
         }
     }
 

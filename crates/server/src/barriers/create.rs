@@ -1,5 +1,6 @@
 //! `POST /v1/barriers`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,6 +38,8 @@ struct Create {
     members: Option<Members>,
     /// The topic of the continuation message.
     continue_with: Option<String>,
+    /// Headers of the continuation message; at most 65,536 bytes. Names that start with `sendoff-` are reserved.
+    headers: Option<BTreeMap<String, String>>,
     /// Passed to the continuation; at most 262,144 bytes.
     #[schema(value_type = Value, required = false)]
     state: Option<Json>,
@@ -98,6 +101,9 @@ impl Create {
         }
         if let Some(topic) = self.continue_with {
             plan = plan.continue_with(topic);
+        }
+        if let Some(headers) = self.headers {
+            plan = plan.headers(headers.into_iter().collect());
         }
         if let Some(state) = self.state {
             plan = plan.state(state);

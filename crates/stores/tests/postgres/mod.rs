@@ -6,6 +6,7 @@
 mod barrier_close;
 mod barrier_faults;
 mod barrier_harness;
+mod barrier_headers;
 mod barrier_kills;
 mod barrier_quorum;
 mod barrier_races;

@@ -180,6 +180,30 @@ async fn existing_roles_get_the_inbox_and_barrier_functions_that_match_their_gra
 }
 
 #[tokio::test]
+async fn only_existing_roles_that_create_barriers_can_give_them_headers() {
+    let (url, client) = released_schema().await;
+    let name = url.rsplit_once('/').unwrap().1;
+    let [creator, other] = ["creator", "other"].map(|of| format!("{of}_{name}"));
+    let grants = format!(
+        "CREATE ROLE {creator}; CREATE ROLE {other}; \
+         GRANT USAGE ON SCHEMA sendoff TO {creator}, {other}; \
+         GRANT EXECUTE ON FUNCTION sendoff.barrier_create(text, text[], text, jsonb, interval, text, \
+            bigint, text, boolean, boolean, boolean, text) TO {creator}"
+    );
+    client.batch_execute(&grants).await.unwrap();
+    open(&url).migrate().await.unwrap();
+
+    let create = r#"SELECT count(*) FROM sendoff.barrier_create_with_headers('b', '{m}', '{"a": "b"}') AS answer
+                     WHERE NOT answer ? 'refused'"#;
+    client.batch_execute(&format!("SET ROLE {creator}")).await.unwrap();
+    assert_eq!(number(&client, create).await, 1);
+
+    client.batch_execute(&format!("SET ROLE {other}")).await.unwrap();
+    let error = client.batch_execute(create).await.unwrap_err();
+    assert_eq!(error.code().unwrap().code(), "42501");
+}
+
+#[tokio::test]
 async fn existing_roles_can_cancel_record_failures_and_act() {
     let (url, client) = released_schema().await;
     let name = url.rsplit_once('/').unwrap().1;

@@ -10,6 +10,7 @@ use sendoff::{Error, Result};
 
 use super::{duration, json, member, members, open, or_failure};
 use crate::arguments::CreateArguments;
+use crate::commands::send;
 use crate::configuration::Configuration;
 use crate::exit::{CommandResult, Exit, Failure};
 use crate::output::{Format, counted, shown};
@@ -41,7 +42,7 @@ fn plan(id: BarrierId, arguments: &CreateArguments) -> Result<PlanBuilder, Failu
     let mut plan =
         Plan::builder(id).policy(policy(arguments)?).answered_by(arguments.answered_by.clone());
     if let Some(topic) = &arguments.continue_with {
-        plan = plan.continue_with(topic);
+        plan = plan.continue_with(topic).headers(send::headers(&arguments.headers)?);
     }
     if let Some(text) = &arguments.deadline {
         plan = plan.deadline(duration("--deadline", text)?);

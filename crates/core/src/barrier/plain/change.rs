@@ -6,7 +6,7 @@ use super::close::{Trigger, end, evaluate, send_task};
 use super::create::later;
 use super::near::{Unknown, refusals};
 use super::task::ack_parent;
-use super::{Header, Members, Resolution, ended, taken};
+use super::{GroupCounts, Header, Members, Resolution, ended, taken};
 use crate::barrier::answer::{Change, Changed};
 use crate::barrier::name::{BarrierId, MemberName};
 use crate::barrier::outcome::Outcome;
@@ -38,6 +38,8 @@ pub async fn change<M: Members>(
         Err(refusal) if refusal.code() == RefusalCode::Cancelled && *change == Change::Cancel => {
             match m.header(id).await? {
                 Some(header) if m.cancellation(header.no).await?.is_some() => header,
+                // A store without workers records no cancellation.
+                Some(header) if is_empty_batch(m, &header).await? => header,
                 _ => return Ok(Err(refusal)),
             }
         }
@@ -131,7 +133,9 @@ async fn cancel<M: Members>(
         return Ok(Ok(0));
     }
     // A batch that has ended can still have members to stop. It keeps its reason and its continuation.
-    if header.id.tenant().is_empty() && m.is_batch(header).await? {
+    if is_empty_batch(m, header).await?
+        || header.id.tenant().is_empty() && m.is_batch(header).await?
+    {
         m.set_cancellation(header.no, Cancellation::Skip).await?;
     } else if header.state != BarrierState::Open {
         return Ok(conflict(closed(header)));
@@ -140,6 +144,12 @@ async fn cancel<M: Members>(
         end(m, header, Reason::Cancelled, now).await?;
     }
     Ok(Ok(0))
+}
+
+/// Nothing tells a barrier without members from an empty batch, so it counts as one.
+async fn is_empty_batch<M: Members>(m: &mut M, header: &Header) -> Result<bool, M::Error> {
+    Ok(header.id.tenant().is_empty()
+        && m.tallies(header.no).await?.whole() == GroupCounts::default())
 }
 
 async fn reopen<M: Members>(

@@ -95,7 +95,10 @@ pub(super) async fn end<M: Members>(
             epoch: header.epoch,
             reason: Some(reason),
         };
-        let message = continuation.message(&header.incarnation, topic).map_err(M::unexpected)?;
+        let headers = m.continuation_headers(header.no).await?;
+        let message = continuation
+            .message_with_headers(&header.incarnation, topic, headers)
+            .map_err(M::unexpected)?;
         m.send(&message).await?;
         header.continuation_id = Some(message.id().to_owned());
     }

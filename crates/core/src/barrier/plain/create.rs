@@ -65,6 +65,9 @@ pub async fn create<M: Members>(m: &mut M, plan: &Plan) -> Result<Answer<Created
         )));
     }
     header.no = m.insert(&header, plan.state()).await?;
+    if !plan.headers().is_empty() {
+        m.set_continuation_headers(header.no, plan.headers()).await?;
+    }
     if !plan.answered_by().is_empty() {
         m.set_answered_by(header.no, plan.answered_by()).await?;
     }
@@ -97,7 +100,8 @@ async fn existing<M: Members>(
         (Some(stored), Some(given)) => stored.same_value(given),
         (stored, given) => stored.is_none() && given.is_none(),
     };
-    let differs = !(same_list && same_deadline && same_state)
+    let same_headers = m.continuation_headers(there.no).await? == *plan.headers();
+    let differs = !(same_list && same_deadline && same_state && same_headers)
         || there.continue_with.as_deref() != plan.continue_with()
         || there.policy != *plan.policy()
         || there.on_deadline != plan.on_deadline()

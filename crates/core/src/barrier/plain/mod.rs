@@ -46,7 +46,7 @@ use super::refusal::{Refusal, RefusalCode};
 use super::status::{BarrierState, Reason};
 use super::{Answer, LAST_ACK_BEFORE};
 use crate::error::{Error, Result};
-use crate::message::{Message, TopicPattern};
+use crate::message::{self, Message, TopicPattern};
 use crate::store::delivery::Cancellation;
 use crate::time::Timestamp;
 
@@ -242,6 +242,21 @@ pub trait Members: Headers {
 
     /// Counts the members resolved after `after`. May scan every member.
     async fn resolved_since(&mut self, no: i64, after: Timestamp) -> Result<u64, Self::Error>;
+
+    /// Stores a new barrier's [`super::Plan::headers`], if it has any. The default fails, so that none are lost.
+    async fn set_continuation_headers(
+        &mut self,
+        _no: i64,
+        _headers: &message::Headers,
+    ) -> Result<(), Self::Error> {
+        let detail = "this store cannot keep headers for a continuation";
+        Err(Self::unexpected(Error::invalid("creating the barrier", detail)))
+    }
+
+    /// Returns what [`Self::set_continuation_headers`] stored.
+    async fn continuation_headers(&mut self, _no: i64) -> Result<message::Headers, Self::Error> {
+        Ok(message::Headers::new())
+    }
 
     // Only a store that supports workers needs the remaining methods.
 

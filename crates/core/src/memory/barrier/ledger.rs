@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::memory::barrier_tables::{Row, Session, StoredBarrier};
 use crate::memory::state::Pair;
 use crate::memory::transaction::MemoryTransaction;
-use crate::message::{Message, TopicPattern};
+use crate::message::{self, Message, TopicPattern};
 use crate::outbox::Transaction;
 use crate::store::delivery::{BatchCommand, Cancellation};
 use crate::time::Timestamp;
@@ -223,6 +223,19 @@ impl Members for Ledger<'_> {
                 .map(|(name, _)| name.clone())
                 .collect()
         })
+    }
+
+    async fn set_continuation_headers(
+        &mut self,
+        no: i64,
+        headers: &message::Headers,
+    ) -> Result<()> {
+        self.session.set_continuation_headers(no, headers);
+        Ok(())
+    }
+
+    async fn continuation_headers(&mut self, no: i64) -> Result<message::Headers> {
+        Ok(self.barrier(no).map(|barrier| barrier.continuation_headers.clone()).unwrap_or_default())
     }
 
     async fn set_answered_by(&mut self, no: i64, topics: &[TopicPattern]) -> Result<()> {

@@ -133,5 +133,7 @@ pub(super) fn continuation(header: &Header) -> Result<Option<Message>> {
     let Some(topic) = topic else { return Ok(None) };
     let (tenant, barrier) = (id.tenant().to_owned(), id.id().to_owned());
     let continuation = Continuation { tenant, barrier, epoch: *epoch, reason: *reason };
-    continuation.message(incarnation, topic).map(Some)
+    continuation
+        .message_with_headers(incarnation, topic, header.continuation_headers.clone())
+        .map(Some)
 }

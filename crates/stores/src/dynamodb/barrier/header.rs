@@ -6,6 +6,7 @@ use sendoff_core::barrier::plain::{self, BarrierCounts, GroupCounts};
 use sendoff_core::barrier::{
     BarrierId, BarrierState, Json, LAST_ACK_BEFORE, OnDeadline, Parent, Policy, Probe, Reason,
 };
+use sendoff_core::message::Headers;
 use sendoff_core::step::BarrierSnapshot;
 use sendoff_core::time::Timestamp;
 use sendoff_core::{Error, ErrorKind, Result};
@@ -22,6 +23,7 @@ pub(in crate::dynamodb) struct Header {
     /// The shared fields. The state is never `Closing`, and `Expired` is computed.
     pub(in crate::dynamodb) plain: plain::Header,
     pub(in crate::dynamodb) state_value: Option<Json>,
+    pub(super) continuation_headers: Headers,
     /// The number of members.
     pub(in crate::dynamodb) total: u64,
     /// Incremented by each change of the header, for optimistic concurrency control.
@@ -56,6 +58,7 @@ impl Header {
         Self {
             plain,
             state_value,
+            continuation_headers: Headers::new(),
             total: 0,
             version: 0,
             group_counts: counts.then(BarrierCounts::default),
@@ -75,6 +78,7 @@ impl Header {
             .ok_or_else(|| corrupt("unknown barrier state".to_owned()))?;
         let rules: Rules = serde_json::from_str(row.text("rules_json")?)
             .map_err(|error| corrupt(format!("its rules cannot be read: {error}")))?;
+        let headers_json = row.maybe_text("headers_json").unwrap_or("{}");
         let last_ack_at = row.maybe_time("last_ack_us");
         let group_counts = rules.tallies.map(|groups| {
             let groups = groups.into_iter().map(|(name, [pending, ok, failed, missing])| {
@@ -104,6 +108,7 @@ impl Header {
                 continuation_id: None,
             },
             state_value: row.maybe_text("state_value").map(Json::parse).transpose()?,
+            continuation_headers: Headers::from_json(headers_json.as_bytes())?,
             total: row.count("total_count"),
             version: row.number("version_no")?,
             group_counts,
@@ -135,6 +140,7 @@ impl Header {
             .map_err(|error| Error::new(ErrorKind::Unexpected, READING).caused_by(error))?;
         let last_ack_at =
             self.group_counts.as_ref().and_then(|group_counts| group_counts.last_ack_at);
+        let headers = Some(&self.continuation_headers).filter(|headers| !headers.is_empty());
         Ok(Row::at(&header_key(&plain.id))
             .with("incarnation", text(&plain.incarnation))
             .with("version_no", number(self.version))
@@ -145,6 +151,7 @@ impl Header {
             .with("members_digest", text(&plain.digest))
             .with_maybe("continue_topic", plain.continue_with.as_ref().map(text))
             .with_maybe("state_value", self.state_value.as_ref().map(|json| text(json.as_str())))
+            .with_maybe("headers_json", headers.map(|headers| text(headers.to_json())))
             .with("rules_json", text(rules))
             .with("total_count", number(i64::try_from(self.total).unwrap_or(i64::MAX)))
             .with("has_missing", flag(self.has_missing))

@@ -3,7 +3,7 @@
 use sendoff_core::Result;
 use sendoff_core::barrier::{
     AckBatch, AckedBatch, Answer, BarrierId, Change, Changed, Created, InternalTask, MemberAnswer,
-    Plan, Probe, Refusal, RefusalCode, plain,
+    Plan, Probe, Refusal, RefusalCode, STATE_BYTES_MAX, plain,
 };
 
 use super::dispatch::Dispatched;
@@ -119,6 +119,15 @@ fn check_size(plan: &Plan) -> Answer<()> {
             RefusalCode::TooLarge,
             "the policy has too many groups for one DynamoDB item: make each a barrier that is a \
              member of another one",
+        ));
+    }
+    let state_bytes = plan.state().map_or(0, |state| state.as_str().len());
+    if !plan.headers().is_empty()
+        && names + state_bytes + plan.headers().to_json().len() > RULES_BYTES_MAX + STATE_BYTES_MAX
+    {
+        return Err(Refusal::new(
+            RefusalCode::TooLarge,
+            "the headers, state and policy are too large for one DynamoDB item: shorten the headers or the state",
         ));
     }
     Ok(())

@@ -12,6 +12,7 @@ use sendoff_core::barrier::plain::{
 use sendoff_core::barrier::{
     BarrierId, BarrierState, InternalTask, Json, Member, MemberName, Outcome,
 };
+use sendoff_core::message;
 use sendoff_core::time::Timestamp;
 use sendoff_core::{Error, Message, Result};
 
@@ -266,6 +267,19 @@ impl Members for Ledger<'_> {
         names.dedup();
         names.truncate(limit);
         Ok(names)
+    }
+
+    async fn set_continuation_headers(
+        &mut self,
+        no: i64,
+        headers: &message::Headers,
+    ) -> Result<()> {
+        self.at(no)?.current.continuation_headers = headers.clone();
+        Ok(())
+    }
+
+    async fn continuation_headers(&mut self, no: i64) -> Result<message::Headers> {
+        Ok(self.at(no)?.current.continuation_headers.clone())
     }
 
     async fn resolved_since(&mut self, no: i64, after: Timestamp) -> Result<u64> {

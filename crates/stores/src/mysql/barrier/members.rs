@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use sendoff_core::Result;
 use sendoff_core::barrier::plain::{BarrierCounts, EXCLUDED, Found, Header, Members, Resolution};
 use sendoff_core::barrier::{Member, MemberName};
-use sendoff_core::message::TopicPattern;
+use sendoff_core::message::{Headers, TopicPattern};
 use sendoff_core::store::delivery::Cancellation;
 use sendoff_core::time::Timestamp;
 
@@ -14,7 +14,7 @@ use crate::mysql::executor::Executor;
 use crate::mysql::fields::{execute, query, size};
 use crate::mysql::sql::barrier as sql;
 use crate::mysql::trigger;
-use crate::sql::barrier::{batch, rows};
+use crate::sql::barrier::{batch, header, rows};
 use crate::sql::value::{Fields, Value};
 
 /// Limits for one statement. With 1,000 values or more, MariaDB turns an `IN` list into a join.
@@ -192,6 +192,22 @@ impl<E: Executor> Members for Ledger<'_, E> {
         let values = [Value::Integer(no), rows::after(after), Value::Integer(limit.into())];
         let mut rows = query(self.executor, &sql, values).await?;
         rows.iter_mut().map(Fields::name).collect::<Result<_>>().map_err(E::wrap)
+    }
+
+    async fn set_continuation_headers(
+        &mut self,
+        no: i64,
+        headers: &Headers,
+    ) -> Result<(), E::Error> {
+        let values = [Value::Text(headers.to_json()), Value::Integer(no)];
+        execute(self.executor, header::SET_CONTINUATION_HEADERS, values).await.map(drop)
+    }
+
+    async fn continuation_headers(&mut self, no: i64) -> Result<Headers, E::Error> {
+        // The barrier may be newer than the transaction's snapshot.
+        let sql = format!("{} FOR UPDATE", header::CONTINUATION_HEADERS);
+        let rows = query(self.executor, &sql, [Value::Integer(no)]).await?;
+        header::continuation_headers(rows).map_err(E::wrap)
     }
 
     async fn set_answered_by(&mut self, no: i64, topics: &[TopicPattern]) -> Result<(), E::Error> {

@@ -1,5 +1,7 @@
 //! Creates barriers.
 
+use std::collections::BTreeMap;
+
 use sendoff_core::barrier::{Answer, Created, OnDeadline, Plan, Policy};
 use sendoff_core::message::TopicPattern;
 use sendoff_core::time::whole_micros;
@@ -24,6 +26,8 @@ struct Settings<'a> {
     parent_member: Option<String>,
     /// Nested JSON, stored as text.
     probe: Option<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    headers: BTreeMap<&'a str, &'a str>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -71,6 +75,7 @@ fn creation(plan: &Plan) -> Call<'_> {
         parent: plan.parent().map(|parent| parent.id.as_str()),
         parent_member: plan.parent().map(|parent| hex::encode(parent.member.as_bytes())),
         probe: plan.probe().and_then(|probe| serde_json::to_string(probe).ok()),
+        headers: plan.headers().iter().collect(),
     };
     // Only strings, booleans and numbers, so encoding cannot fail.
     let settings = serde_json::to_string(&settings).unwrap_or_default();

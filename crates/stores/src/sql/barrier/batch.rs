@@ -16,6 +16,7 @@ pub(crate) const CANCELLATION: &str = "SELECT cancellation FROM sendoff_barrier 
 
 /// Returns a row if the barrier is a batch, given [`is_batch_values`]. `$id` is a member's name as a message's
 /// id, and `$keys` is the table of message keys. PostgreSQL's `barrier_is_batch` has the same rule.
+/// That function also counts a barrier without members, which core checks for the other stores.
 macro_rules! select_is_batch {
     ($id:literal, $keys:literal, $is_current:literal) => {
         concat!(

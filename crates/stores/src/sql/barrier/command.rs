@@ -1,5 +1,6 @@
 //! Decodes barrier commands: outbox rows with which any language uses barriers on MySQL and SQLite.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sendoff_core::barrier::{
@@ -79,6 +80,7 @@ fn decode<T: DeserializeOwned>(body: &[u8]) -> Answer<T> {
 struct CreateBody {
     members: Vec<MemberName>,
     continue_with: Option<String>,
+    headers: Option<BTreeMap<String, String>>,
     state: Option<Json>,
     deadline_s: Option<u64>,
     on_deadline: Option<OnDeadline>,
@@ -102,6 +104,7 @@ impl CreateBody {
         // Strict, because the sender cannot be told that an existing barrier differs.
         let mut plan = Plan::builder(id.clone())
             .members(self.members)
+            .headers(self.headers.into_iter().flatten().collect())
             .policy(policy)
             .on_deadline(self.on_deadline.unwrap_or_default())
             .answered_by(topics.map_err(|error| invalid(error.to_string()))?)
@@ -190,6 +193,10 @@ mod tests {
             ("create", r#"{"members":"secret"}"#, "expected a sequence"),
             ("create", r#"{"members":[],"deadline_s":86400000}"#, "the deadline is"),
             ("create", r#"{"members":[],"probe":{"sql":"secret"}}"#, "unknown field `probe`"),
+            ("create", r#"{"members":[],"headers":"secret"}"#, "expected a map"),
+            ("create", r#"{"members":[],"headers":{"a":["secret"]}}"#, "expected a string"),
+            ("create", r#"{"members":[],"headers":{"a":"secret\n"}}"#, "a line feed"),
+            ("create", r#"{"members":[],"headers":{"sendoff-batch":"secret"}}"#, "is reserved"),
             ("ack", r#"["secret"]"#, "JSON object"),
             ("ack", r#"{"member":1.5}"#, "a string, an integer"),
             ("ack", r#"{"member":"a","ok":"secret"}"#, "true, false"),

@@ -5,6 +5,7 @@ use sendoff_core::barrier::plain::Header;
 use sendoff_core::barrier::{
     BarrierId, BarrierState, Json, OnDeadline, Parent, Policy, Probe, Reason,
 };
+use sendoff_core::message::Headers;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -19,6 +20,12 @@ macro_rules! header_columns {
     };
 }
 pub(crate) use header_columns;
+
+pub(crate) const SET_CONTINUATION_HEADERS: &str =
+    "UPDATE sendoff_barrier SET continuation_headers = ? WHERE no = ?";
+/// Read by [`continuation_headers`].
+pub(crate) const CONTINUATION_HEADERS: &str =
+    "SELECT continuation_headers FROM sendoff_barrier WHERE no = ?";
 
 /// Takes [`changes`].
 pub(crate) const UPDATE: &str = "UPDATE sendoff_barrier
@@ -108,6 +115,11 @@ pub(crate) fn changes(header: &Header) -> Vec<Value> {
 
 pub(crate) fn state_value(mut row: Fields) -> Result<Option<Json>> {
     row.maybe_text()?.map(Json::parse).transpose()
+}
+
+pub(crate) fn continuation_headers(mut rows: Vec<Fields>) -> Result<Headers> {
+    let json = rows.pop().and_then(|mut row| row.maybe_bytes());
+    json.map_or_else(|| Ok(Headers::new()), |json| Headers::from_json(&json))
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(what: &str, json: &str) -> Result<T> {

@@ -6,7 +6,7 @@ use sendoff_core::barrier::plain::{
     BarrierCounts, EXCLUDED, Found, GroupCounts, Header, Headers, Members, Resolution,
 };
 use sendoff_core::barrier::{BarrierId, Json, Member, MemberName};
-use sendoff_core::message::TopicPattern;
+use sendoff_core::message::{self, TopicPattern};
 use sendoff_core::store::delivery::Cancellation;
 use sendoff_core::time::Timestamp;
 use sendoff_core::{Error, Message, Result};
@@ -311,6 +311,20 @@ impl<S: Statements> Members for Ledger<S> {
         let values = vec![Value::Integer(no), rows::after(after), Value::Integer(i64::from(limit))];
         let rows = self.query(sql, values).await?.into_iter();
         rows.map(|mut row| row.name()).collect::<Result<_>>().map_err(S::unexpected)
+    }
+
+    async fn set_continuation_headers(
+        &mut self,
+        no: i64,
+        headers: &message::Headers,
+    ) -> Result<(), S::Error> {
+        let values = vec![Value::Text(headers.to_json()), Value::Integer(no)];
+        self.0.execute(header::SET_CONTINUATION_HEADERS, values).await.map(drop)
+    }
+
+    async fn continuation_headers(&mut self, no: i64) -> Result<message::Headers, S::Error> {
+        let rows = self.query(header::CONTINUATION_HEADERS, vec![Value::Integer(no)]).await?;
+        header::continuation_headers(rows).map_err(S::unexpected)
     }
 
     async fn set_answered_by(&mut self, no: i64, topics: &[TopicPattern]) -> Result<(), S::Error> {
