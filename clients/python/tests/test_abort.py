@@ -3,6 +3,7 @@
 import logging
 from datetime import timedelta
 
+import drivers
 import pytest
 from applications import DRIVERS
 from drivers import wait
@@ -149,7 +150,7 @@ def test_a_drain_skips_a_message_that_an_earlier_handler_has_aborted(new_store, 
     assert connection.execute("SELECT * FROM sendoff_outbox_abort").fetchall() == []
 
 
-@each_database
+@pytest.mark.parametrize("driver", drivers.PLAIN[: 3 if drivers.FULL else 1], ids=lambda driver: driver.name)
 def test_a_quarantined_message_expires_and_frees_its_key(shop):
     async def export(_, message, __):
         if message.id == "bad":

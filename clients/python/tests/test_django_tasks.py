@@ -262,3 +262,12 @@ def test_the_body_is_that_of_the_first_release(store):
             old_id = sendoff.send(connections[worker.using], message.topic, json=message.json())
         worker.drain()
         assert (store.effects(), write.get_result(old_id).status) == ([1, 1], "SUCCESSFUL")
+
+
+def test_the_error_of_a_task_that_cannot_be_imported_names_it(store, monkeypatch):
+    result = give.enqueue("none")
+    monkeypatch.delitem(globals(), "give")
+
+    with worker:
+        error = eventually(lambda: sendoff.message_status(store.connection, result.id).error)
+    assert error == f"Reject: cannot import a task named {__name__}.give"

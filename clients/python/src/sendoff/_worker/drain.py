@@ -151,14 +151,17 @@ class _Drain(Attempt):
         idle_checks = 0
         while (seconds := deadline - time.monotonic()) > 0 and await self._block(progress.wait, seconds):
             self.worker_calls += progress.take()
-            # The relay's answer leaves out what the option `wait` holds. A test's snapshot may never see that end.
-            if self._is_nested or not holding:
+            # The relay's answer leaves out what the option `wait` holds, and the outcomes of deleted messages.
+            # A test's snapshot may never see those end.
+            if self._is_nested:
                 return
 
             async with self._step() as db:
-                idle_checks = 0 if await records.has_untried_deliveries(db, holding) else idle_checks + 1
+                is_held = bool(holding) and await records.has_untried_deliveries(db, holding)
+                is_busy = is_held or bool(await records.deleted_messages(db, self._setup.subscribers))
+            idle_checks = 0 if is_busy else idle_checks + 1
             # A held delivery can run between the answer and the query.
-            if idle_checks == 2:
+            if idle_checks == (2 if holding else 1):
                 return
 
         raise SendoffError(

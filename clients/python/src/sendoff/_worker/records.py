@@ -117,17 +117,26 @@ async def record_result(db: Database, seq: int, subscriber: str, result: str) ->
     await _if_allowed(db, "INSERT", "outbox_result", sql, subscriber, result)
 
 
+async def deleted_messages(db: Database, subscribers: Sequence[Subscriber]) -> dict[Row, list[str]]:
+    """Finds the delayed messages that an abort has deleted, and that have no outcomes yet.
+
+    Returns the names of their subscribers by id, source and time.
+    """
+    sql = f"SELECT id, source, sent_at, topic FROM {db.name('outbox_abort')} WHERE settled_at = 0 AND is_deleted = 1"
+
+    found = {}
+    for id, source, sent_at, topic in await _if_allowed(db, "SELECT", "outbox_abort", sql):
+        if names := [subscriber.name for subscriber in subscribers if subscriber.matches(decode(topic))]:
+            found[decode(id), decode(source), int(sent_at)] = names
+    return found
+
+
 async def skip_deleted_messages(db: Database, subscribers: Sequence[Subscriber]) -> None:
-    """An abort deletes a delayed message, so its outcomes are made from the request."""
+    """Makes their outcomes from the abort's row."""
     table = db.name("outbox_abort")
-    pending = f"SELECT id, source, sent_at, topic FROM {table} WHERE settled_at = 0 AND is_deleted = 1"
 
-    for id, source, sent_at, topic in await _if_allowed(db, "SELECT", "outbox_abort", pending):
-        names = [subscriber.name for subscriber in subscribers if subscriber.matches(decode(topic))]
-        if not names:
-            continue
-
-        is_request = f"id = {_text(db)} AND source = {_text(db)} AND sent_at = {int(sent_at)}"
+    for (id, source, sent_at), names in (await deleted_messages(db, subscribers)).items():
+        is_request = f"id = {_text(db)} AND source = {_text(db)} AND sent_at = {sent_at}"
         columns = {"sent_at": "sent_at", "created_at": "created_at", "attempts": "0"}
         for name in names:
             texts = {"outcome": "skipped", "subscriber": name}
