@@ -32,8 +32,7 @@ async function pagesOfIds(pool: Connection, options: ListOptions): Promise<strin
 describe("tracking messages", { concurrency: 3 }, () => {
   for (const driver of all) {
     const name = `${driver.name} on ${driver.dialect}`;
-    // MySQL converts text to the connection's character set.
-    const text = driver.name.includes("Latin-1") ? "it's :é?" : "it's :🎪?";
+    const text = "it's :🎪?";
 
     test(`${name}: the outbox is listed, counted and served as JSON`, async (t) => {
       const { client, send } = await shop(t, driver);
