@@ -4,18 +4,16 @@
 
 use super::Answer;
 use super::refusal::{Refusal, RefusalCode};
-use super::task::Continuation;
 use crate::error::ErrorKind;
 use crate::message::{Headers, Limits};
 
+pub(super) const BARRIER: &str = "sendoff-barrier";
+pub(super) const EPOCH: &str = "sendoff-barrier-epoch";
+pub(super) const REASON: &str = "sendoff-barrier-reason";
+
 const RESERVED_PREFIX: &str = "sendoff-";
 /// The headers that Sendoff sets on every continuation.
-const OWN: [&str; 4] = [
-    "content-type",
-    Continuation::HEADER_BARRIER,
-    Continuation::HEADER_EPOCH,
-    Continuation::HEADER_REASON,
-];
+const OWN: [&str; 4] = ["content-type", BARRIER, EPOCH, REASON];
 
 /// Validates the headers, and returns those to store. Sendoff's own are dropped instead of refused, so that
 /// a continuation's handler can pass its headers on to the next barrier.

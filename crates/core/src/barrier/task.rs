@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::headers;
 use super::json::Json;
 use super::name::BarrierId;
 use super::outcome::Outcome;
@@ -42,11 +43,11 @@ impl Continuation {
     /// The source of every message that a barrier sends.
     pub const SOURCE: &str = "sendoff.barrier";
     /// The header that names the barrier.
-    pub const HEADER_BARRIER: &str = "sendoff-barrier";
+    pub const HEADER_BARRIER: &str = headers::BARRIER;
     /// The header that names the epoch.
-    pub const HEADER_EPOCH: &str = "sendoff-barrier-epoch";
+    pub const HEADER_EPOCH: &str = headers::EPOCH;
     /// The header that names the reason.
-    pub const HEADER_REASON: &str = "sendoff-barrier-reason";
+    pub const HEADER_REASON: &str = headers::REASON;
 
     /// Returns the barrier's id.
     ///
