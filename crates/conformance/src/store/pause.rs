@@ -2,8 +2,8 @@
 
 use sendoff_core::Result;
 use sendoff_core::store::{
-    Ask, Outcome, ParkedFor, PauseScope, Place, PublishResult, ResumeRequest, ResumeResult,
-    TargetCapacity,
+    Ask, MessageFilter, Outcome, ParkedFor, PauseScope, Place, PublishResult, ResumeRequest,
+    ResumeResult, TargetCapacity,
 };
 
 use super::fixture::{Fixture, LONG, Owner, SHORT, message, published, quarantined, retry};
@@ -151,7 +151,17 @@ pub async fn a_target_resumes_rows_up_to_its_capacity<S: OutboxSubject>() -> Res
     ids.sort_unstable();
     assert_eq!(ids, ["1", "2", "4"]);
     assert_eq!(resume(&owner, &[("mail", 2)]).await?.recalled, 1);
-    assert_eq!(fixture.store.admin().stats().await?.postponed, 0);
+
+    // Waiting for a target is no failure.
+    let admin = fixture.store.admin();
+    let stats = admin.stats().await?;
+    assert_eq!((stats.due, stats.postponed, stats.retrying), (4, 0, 0));
+    assert_eq!(fixture.place("1").await?, Some(Place::Ready));
+    for (state, expected) in [(Place::Ready, 4), (Place::Retrying, 0)] {
+        let mut filter = MessageFilter::default();
+        filter.state = Some(state);
+        assert_eq!(admin.browse(&filter).await?.messages.len(), expected, "{state}");
+    }
     Ok(())
 }
 

@@ -232,7 +232,7 @@ impl State {
                     stats.pending += 1;
                     let postponed = row.parked.is_some();
                     stats.postponed += u64::from(postponed);
-                    stats.retrying += u64::from(row.retry_at.is_some() && !postponed);
+                    stats.retrying += u64::from(self.place_of(row, now) == Place::Retrying);
                     let since = row.plain.due_at.unwrap_or(row.created_at);
                     if since <= now {
                         stats.due += 1;
@@ -248,7 +248,12 @@ impl State {
     }
 
     fn place_of(&self, row: &Stored, now: Timestamp) -> Place {
-        if self.is_paused(row) { Place::Paused } else { row.place(now) }
+        match row.place(now) {
+            _ if self.is_paused(row) => Place::Paused,
+            // A row that was parked resumes with a retry time, although it may never have failed.
+            Place::Retrying if row.attempts == 0 && row.last_error.is_none() => Place::Ready,
+            place => place,
+        }
     }
 
     fn listed(&self, row: &Stored, now: Timestamp) -> ListedMessage {

@@ -22,6 +22,8 @@ pub(super) struct Entry {
     pub(super) since: Option<Timestamp>,
     pub(super) holds_key: bool,
     is_retrying: bool,
+    /// A row that waits for its target has a retry time too, but no error.
+    has_error: bool,
     is_quarantined: bool,
     /// The size of the body and headers.
     pub(super) message_bytes: usize,
@@ -40,6 +42,7 @@ impl Entry {
             since: due.max(row.maybe_time("sent_us")),
             holds_key: row.flag("holds_key"),
             is_retrying: retry.is_some(),
+            has_error: row.maybe_text("last_error").is_some(),
             is_quarantined,
             message_bytes: body.saturating_add(row.maybe_text("headers_json").map_or(0, str::len)),
             row_bytes: row.size_bytes(),
@@ -51,7 +54,7 @@ impl Entry {
             _ if self.is_quarantined => Place::Quarantined,
             Some(at) if at > now && !self.is_retrying => Place::DueLater,
             _ if is_held => Place::Held,
-            _ if self.is_retrying => Place::Retrying,
+            _ if self.is_retrying && self.has_error => Place::Retrying,
             _ => Place::Ready,
         }
     }

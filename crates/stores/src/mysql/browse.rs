@@ -32,7 +32,8 @@ pub(super) fn status(row: &Row) -> MessageStatus {
         is_quarantined: row.maybe_integer(QUARANTINED_AT).is_some(),
         is_held: row.bool(13),
         is_paused: row.maybe_integer(17).map(|paused| paused != 0),
-        is_retrying: row.maybe_integer(10).is_some(),
+        has_retry_time: row.maybe_integer(10).is_some(),
+        has_failed: row.number::<u32>(11) > 0 || row.maybe_text(12).is_some(),
         is_due_later: row.bool(9),
     };
     MessageStatus {

@@ -53,7 +53,9 @@ pub(crate) struct Flags {
     pub(crate) is_held: bool,
     /// If the row is parked, whether that is for an active pause.
     pub(crate) is_paused: Option<bool>,
-    pub(crate) is_retrying: bool,
+    pub(crate) has_retry_time: bool,
+    /// It has a failed attempt or an error. A row that was only parked resumes with a retry time too.
+    pub(crate) has_failed: bool,
     pub(crate) is_due_later: bool,
 }
 
@@ -64,7 +66,8 @@ impl Flags {
             Self { is_held: true, .. } => Place::Held,
             Self { is_paused: Some(true), .. } => Place::Paused,
             Self { is_paused: Some(false), .. } => Place::Postponed,
-            Self { is_retrying: true, .. } => Place::Retrying,
+            Self { has_retry_time: true, has_failed: true, .. } => Place::Retrying,
+            Self { has_retry_time: true, .. } => Place::Ready,
             Self { is_due_later: true, .. } => Place::DueLater,
             _ => Place::Ready,
         }

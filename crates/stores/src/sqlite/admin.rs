@@ -228,11 +228,14 @@ pub(super) fn message_status(row: &Row<'_>, now: i64) -> rusqlite::Result<Messag
     let quarantined_at: Option<i64> = row.get(13)?;
     // NULL unless the message is parked.
     let paused: Option<bool> = row.get(16)?;
+    let attempts = row.get::<_, Option<u32>>(10)?.unwrap_or(0);
+    let last_error = text(row, 11)?;
     let flags = Flags {
         is_quarantined: quarantined_at.is_some(),
         is_held: held == Some(true),
         is_paused: paused,
-        is_retrying: retry_at.is_some(),
+        has_retry_time: retry_at.is_some(),
+        has_failed: attempts > 0 || last_error.is_some(),
         is_due_later: due_at.is_some_and(|due_at| due_at > now),
     };
     let place = seq.map_or(Place::Gone, |_| flags.place());
@@ -249,8 +252,8 @@ pub(super) fn message_status(row: &Row<'_>, now: i64) -> rusqlite::Result<Messag
         sent_at: sent_at.or(row.get(2)?).and_then(time),
         due_at: due_at.and_then(time),
         retry_at: retry_at.filter(|_| paused.is_none()).and_then(time),
-        attempts: row.get::<_, Option<u32>>(10)?.unwrap_or(0),
-        last_error: text(row, 11)?,
+        attempts,
+        last_error,
         owner: seq.and(text(row, 15)?),
         held_behind: text(row, 14)?,
     })

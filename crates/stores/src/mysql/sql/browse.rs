@@ -80,7 +80,8 @@ pub(in crate::mysql) fn scan(scan: &Scan<'_>) -> String {
                             'paused', 'postponed')
                         {listed_before}
                         WHEN o.state <> 'waiting' THEN o.state
-                        WHEN o.retry_at IS NOT NULL THEN 'retrying'
+                        WHEN o.retry_at IS NOT NULL
+                        THEN IF(o.attempts > 0 OR o.last_error IS NOT NULL, 'retrying', 'ready')
                         WHEN o.due_at > @now THEN 'due_later'
                         WHEN o.seq IS NOT NULL THEN 'ready' END AS word,
                    o.source, o.topic, o.`key`, o.last_error, o.quarantine_reason

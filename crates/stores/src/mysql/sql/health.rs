@@ -57,7 +57,8 @@ pub(in crate::mysql) fn stats(limit: u32) -> String {
     let (totals, limit) = (totals(limit), up_to(limit));
     let timed = |when: &str| {
         format!(
-            "(SELECT o.retry_at IS NOT NULL OR o.place <= @now AS is_due, o.retry_at,
+            "(SELECT o.retry_at IS NOT NULL OR o.place <= @now AS is_due,
+                     IF(o.attempts > 0 OR o.last_error IS NOT NULL, o.retry_at, NULL) AS retry_at,
                      {DUE_SINCE} AS since
                 FROM {BY_STATE} WHERE state = 'waiting' AND place {when} @now {limit})"
         )

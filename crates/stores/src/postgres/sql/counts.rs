@@ -31,7 +31,8 @@ macro_rules! stats {
             "            ORDER BY o.lane, o.seq LIMIT 1) AS o) AS first, \
                    (SELECT count(*) FILTER (WHERE NOT paused) AS pending, \
                            count(*) FILTER (WHERE NOT paused AND is_due) AS due, \
-                           count(*) FILTER (WHERE retry_at IS NOT NULL AND parked IS NULL) AS retrying, \
+                           count(*) FILTER (WHERE retry_at IS NOT NULL AND parked IS NULL \
+                                              AND (attempts > 0 OR last_error IS NOT NULL)) AS retrying, \
                            count(*) FILTER (WHERE NOT paused AND parked IS NOT NULL) AS postponed, \
                            count(*) FILTER (WHERE paused) AS paused, \
                            min(greatest(due_at, created_at)) FILTER (WHERE NOT paused AND is_due) AS at \
@@ -49,7 +50,8 @@ macro_rules! stats {
 pub(in crate::postgres) const STATS: &str = stats!(
     concat!("SELECT 1 FROM sendoff.outbox o WHERE ", is_ready!("o")),
     concat!(
-        "SELECT o.created_at, o.due_at, o.retry_at, o.parked FROM sendoff.outbox o WHERE ",
+        "SELECT o.created_at, o.due_at, o.retry_at, o.parked, o.attempts, o.last_error \
+           FROM sendoff.outbox o WHERE ",
         is_waiting!("o")
     ),
     "SELECT 1 FROM sendoff.outbox o WHERE o.held AND o.quarantined_at IS NULL",
@@ -62,7 +64,8 @@ macro_rules! timed {
     ($when:literal) => {
         concat!(
             "SELECT o.* FROM generate_series(0, 63) AS l (lane) CROSS JOIN LATERAL ( \
-                SELECT o.created_at, o.due_at, o.retry_at, o.parked FROM sendoff.outbox o \
+                SELECT o.created_at, o.due_at, o.retry_at, o.parked, o.attempts, o.last_error \
+                  FROM sendoff.outbox o \
                  WHERE o.lane = l.lane AND coalesce(o.retry_at, o.due_at) ",
             $when,
             " AND coalesce(o.retry_at, o.due_at) < 'infinity' AND ",
@@ -78,7 +81,8 @@ macro_rules! parked {
     ($is:literal) => {
         concat!(
             "SELECT o.* FROM (SELECT parked FROM mark LIMIT $1::bigint) AS m CROSS JOIN LATERAL ( \
-                SELECT o.created_at, o.due_at, o.retry_at, o.parked FROM sendoff.outbox o \
+                SELECT o.created_at, o.due_at, o.retry_at, o.parked, o.attempts, o.last_error \
+                  FROM sendoff.outbox o \
                  WHERE o.parked IS NOT NULL AND o.parked = m.parked \
                  ORDER BY o.lane, o.seq LIMIT $1::bigint) AS o \
               WHERE m.parked ",

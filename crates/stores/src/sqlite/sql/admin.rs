@@ -19,7 +19,7 @@ pub(in crate::sqlite) const STATS_OLDEST_READY: &str = concat!(
 macro_rules! timed {
     ($when:literal) => {
         concat!(
-            "SELECT * FROM (SELECT due_at, created_at, retry_at
+            "SELECT * FROM (SELECT due_at, created_at, retry_at, attempts, last_error
                FROM sendoff_outbox INDEXED BY sendoff_outbox_waiting WHERE ",
             is_waiting!(),
             " AND coalesce(retry_at, due_at) ",
@@ -34,7 +34,7 @@ macro_rules! timed {
 pub(in crate::sqlite) const STATS_WAITING: &str = concat!(
     "SELECT count(*),
             coalesce(sum(coalesce(due_at, created_at) <= ?2), 0),
-            coalesce(sum(retry_at IS NOT NULL), 0),
+            coalesce(sum(retry_at IS NOT NULL AND (attempts > 0 OR last_error IS NOT NULL)), 0),
             min(CASE WHEN coalesce(due_at, created_at) <= ?2
                      THEN max(coalesce(due_at, created_at), created_at) END)
        FROM (",

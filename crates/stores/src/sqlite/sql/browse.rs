@@ -15,7 +15,8 @@ macro_rules! scan {
                          WHEN quarantined_at IS NOT NULL THEN 'quarantined' WHEN held THEN 'held'
                          WHEN retry_at IS NOT NULL THEN CASE ",
             is_paused!(),
-            "                 WHEN 1 THEN 'paused' WHEN 0 THEN 'postponed' ELSE 'retrying' END
+            "                 WHEN 1 THEN 'paused' WHEN 0 THEN 'postponed'
+                              ELSE iif(attempts > 0 OR last_error IS NOT NULL, 'retrying', 'ready') END
                          WHEN due_at > ",
             now!(),
             "            THEN 'due_later' ELSE 'ready' END AS word,
