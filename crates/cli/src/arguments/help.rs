@@ -14,7 +14,6 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "import",
             "retention",
             "inbox",
-            "subscribers",
             "config",
             "completions",
             "man",
@@ -24,7 +23,17 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Send and coordinate", &["send", "barrier"]),
     (
         "Inspect and intervene",
-        &["status", "messages", "console", "pause", "resume", "pauses", "doctor", "health"],
+        &[
+            "status",
+            "subscribers",
+            "messages",
+            "console",
+            "pause",
+            "resume",
+            "pauses",
+            "doctor",
+            "health",
+        ],
     ),
 ];
 

@@ -7,18 +7,9 @@ use super::{
 };
 
 const FILTERS: [&str; 5] = ["state", "topic", "key", "error", "reason"];
-const EXAMPLES: &str = "\
-Examples:
-  sendoff messages list --state retrying --topic 'orders.*'
-  sendoff messages show order-7
-  sendoff messages requeue --all
-  sendoff messages retry --error 503 --yes
-  sendoff messages discard order-7
-  sendoff messages cancel --key customer-7 --dry-run";
 
 /// `sendoff messages`.
 #[derive(Debug, Subcommand)]
-#[command(after_help = EXAMPLES)]
 pub(crate) enum MessagesCommand {
     /// List messages by state, topic, key or error
     List(ListMessagesArguments),
@@ -34,9 +25,9 @@ pub(crate) enum MessagesCommand {
     },
     /// List recent messages, or follow new ones
     Tail(TailArguments),
-    /// Count unpublished messages by topic and state
+    /// Count undelivered messages by topic and state
     Count(FilterArguments),
-    /// Publish waiting or quarantined messages now, in key order
+    /// Try waiting or quarantined messages now, in key order
     Retry(ChangeArguments),
     /// Retry only quarantined messages, also those of a consumer or an external table
     Requeue {
@@ -48,7 +39,7 @@ pub(crate) enum MessagesCommand {
     },
     /// Move messages to the quarantine; their keys continue without them
     Quarantine(ChangeArguments),
-    /// Delete unpublished messages permanently; their keys continue without them
+    /// Delete undelivered messages permanently; their keys continue without them
     Discard {
         #[command(flatten)]
         inbox: InboxArguments,
@@ -57,7 +48,7 @@ pub(crate) enum MessagesCommand {
     },
     /// Delete delayed messages, unless they have become due
     Cancel(ChangeArguments),
-    /// Publish retained messages again with their original ids
+    /// Send retained messages again with their original ids
     Resend(ResendArguments),
 }
 
@@ -130,7 +121,7 @@ pub(crate) struct ChangeArguments {
     #[arg(long, value_name = "N", default_value_t = 10_000,
           value_parser = clap::value_parser!(u32).range(1..=250_000))]
     pub(crate) limit: u32,
-    /// How long to wait for a relay that is publishing a selected message
+    /// How long to wait for a selected message that is being published or handled
     #[arg(long, value_name = "DURATION", default_value = "35s")]
     pub(crate) wait: String,
     /// Show the selected messages and change nothing

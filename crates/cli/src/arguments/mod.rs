@@ -1,6 +1,7 @@
 //! The command line. Flags that are also settings are not declared here: [`flags`] derives them.
 
 mod barrier;
+mod examples;
 mod flags;
 mod help;
 mod host;
@@ -47,8 +48,8 @@ const GLOBAL: &str = "Global options";
 /// Where the demo keeps its data unless `--data` is given.
 pub(crate) const DEMO_FOLDER: &str = "sendoff-data";
 
-/// A transactional outbox: write messages in your database transaction, and a relay delivers them at
-/// least once after it commits, to a broker or to your own handlers.
+/// A transactional outbox: write messages in your database transaction. After it commits, your
+/// application's worker runs their handlers, or a relay publishes them to a broker or webhook.
 #[derive(Debug, Parser)]
 #[command(name = "sendoff", version, after_help = exit::HELP, max_term_width = 100)]
 pub(crate) struct Arguments {
@@ -92,9 +93,9 @@ pub(crate) enum Command {
     },
     /// Write messages to the outbox
     Send(SendArguments),
-    /// Publish committed messages to a target
+    /// Publish committed messages to a broker or webhook; workers need no relay
     Relay(RelayArguments),
-    /// Relay to the subscribers of the parent process; a client's Worker starts this
+    /// Feed the handlers of the parent process; your application's Worker starts this
     Worker(WorkerArguments),
     /// Show how handlers and schedules are doing, run a schedule, or remove a subscriber
     Subscribers {
@@ -103,7 +104,7 @@ pub(crate) enum Command {
     },
     /// Post a broker's messages to your application, in key order
     Consume,
-    /// Count pending, held, quarantined and published messages
+    /// Show what is wrong, and count the waiting, failed and delivered messages
     Status(StatusArguments),
     /// The older form of `messages show`
     Show(ShowMessageArguments),
@@ -125,7 +126,7 @@ pub(crate) enum Command {
     },
     /// The older form of `messages resend`
     Resend(Box<ResendArguments>),
-    /// Check the store, settings and target, and suggest fixes
+    /// Check the store, subscribers, settings and target, and suggest fixes
     Doctor(DoctorArguments),
     /// Ask a running process whether it is ready; for container health checks
     Health(HealthArguments),
@@ -134,9 +135,9 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: QuarantineCommand,
     },
-    /// Stop publishing a topic, key or target
+    /// Stop delivering a topic or key, or to a subscriber or target
     Pause(PauseArguments),
-    /// End a pause; its messages are published in order
+    /// End a pause; its messages are delivered in order
     Resume(ResumeArguments),
     /// List pauses and how many messages wait for each
     Pauses,
@@ -328,9 +329,9 @@ pub(crate) enum ConfigCommand {
     Show,
 }
 
-/// The complete command line, with the settings' flags and the grouped help.
+/// The complete command line, with the settings' flags, the examples and the grouped help.
 pub(crate) fn command() -> clap::Command {
-    help::grouped(flags::add(Arguments::command()))
+    help::grouped(examples::add(flags::add(Arguments::command())))
 }
 
 /// Parses this process's command line into its arguments and the settings given as flags.
