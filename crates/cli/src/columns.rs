@@ -6,9 +6,12 @@ use crate::output::{shown, table};
 
 const WIDTH: usize = 100;
 const INDENT: &str = "    ";
+/// The columns that are left out if no row has a value.
+const OPTIONAL: [&str; 2] = ["subscriber", "task"];
 /// The columns in the order in which they move. An id is never cut, because it is copied into commands.
-const MOVABLE: [&str; 11] = [
+const MOVABLE: [&str; 12] = [
     "error",
+    "task",
     "note",
     "due",
     "seq",
@@ -23,10 +26,11 @@ const MOVABLE: [&str; 11] = [
 
 /// Scripts may read the outbox's own messages from a pipe, so there each keeps to one line.
 pub(crate) fn messages(headings: &[&str], rows: &[Vec<String>]) -> String {
-    let subscriber = headings.iter().position(|one| *one == "subscriber");
-    let has_deliveries = subscriber.is_some_and(|at| rows.iter().any(|row| row[at] != "-"));
-    let mut kept =
-        Vec::from_iter((0..headings.len()).filter(|at| has_deliveries || Some(*at) != subscriber));
+    let is_used = |at: usize| rows.iter().any(|row| row[at] != "-");
+    let has_deliveries = headings.iter().position(|one| *one == "subscriber").is_some_and(is_used);
+    let is_shown = |at: &usize| !OPTIONAL.contains(&headings[*at]) || is_used(*at);
+
+    let mut kept = Vec::from_iter((0..headings.len()).filter(is_shown));
     let mut moved = Vec::new();
     let mut movable = MOVABLE.iter().filter_map(|name| headings.iter().position(|one| one == name));
     let must_fit = has_deliveries || std::io::stdout().is_terminal();

@@ -4,10 +4,10 @@ use axum::Router;
 use axum::extract::{OriginalUri, Request, State};
 use axum::middleware::map_request_with_state;
 use axum::response::Redirect;
-use axum::routing::get;
+use axum::routing::{any, get};
 use sendoff::Result;
 use sendoff::backend::Options;
-use sendoff::server::not_found;
+use sendoff::server::{no_console, not_found};
 
 use crate::configuration::settings::ADMIN_BASE_PATH;
 
@@ -21,6 +21,10 @@ pub(crate) fn complete(mut routes: Router, has_console: bool, options: &Options)
     let base = options.parse(&ADMIN_BASE_PATH, parse_base)?;
     if has_console {
         routes = routes.route("/", get(Redirect::temporary(&format!("{base}/console"))));
+    } else {
+        for path in ["/console", "/console/", "/console/{*page}"] {
+            routes = routes.route(path, any(no_console));
+        }
     }
     let routes = routes.fallback(not_found);
     if base.is_empty() {

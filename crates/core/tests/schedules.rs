@@ -249,7 +249,7 @@ async fn a_cap_works_off_an_outage_in_steps() {
 #[tokio::test(start_paused = true)]
 async fn a_grown_period_is_reported_and_a_new_cap_splits_it() {
     let report = Report::new().await;
-    let failing = report.working(10, |_, _| Err(HandlerError::retry("too much")));
+    let failing = report.working(10, |_, _| Err(HandlerError::retry("the query timed out")));
     let failing = failing.backoff_first(SECOND * 100);
     join!(report.run(&failing, 52), async {
         sleep(SECOND * 51).await;
@@ -258,6 +258,19 @@ async fn a_grown_period_is_reported_and_a_new_cap_splits_it() {
 
     report.run(&report.every(10).period_max(SECOND * 20), 3).await;
     assert_eq!(report.done(), "0..20 20..40 40..50");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cap_is_not_advised_for_an_error_that_it_cannot_cure() {
+    let report = Report::new().await;
+    let failing = report.working(10, |_, _| Err(HandlerError::retry("no such column: total")));
+    let failing = failing.backoff_first(SECOND * 100);
+
+    join!(report.run(&failing, 52), async {
+        sleep(SECOND * 51).await;
+        let advice = report.status().await.problem().unwrap().advice;
+        assert!(advice.contains("retry its failed ticks") && !advice.contains("period_max"));
+    });
 }
 
 #[tokio::test(start_paused = true)]

@@ -45,7 +45,7 @@ pub use api::Api;
 #[cfg(feature = "script")]
 pub use callback_auth::CallbackAuth;
 pub use monitor::{Monitor, RelayHandle};
-pub use problem::not_found;
+pub use problem::{no_console, not_found};
 pub use signer::{Signer, Token};
 #[cfg(feature = "script")]
 pub use tenants::Tenants;

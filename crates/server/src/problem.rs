@@ -132,6 +132,15 @@ pub async fn not_found() -> Response {
         .into_response()
 }
 
+/// The `no_route` problem for the console's paths, in a process that has no admin token.
+#[doc(hidden)]
+pub async fn no_console() -> Response {
+    let detail = "the console is off, because this process has no admin token; set \
+                  SENDOFF_ADMIN_OPERATOR_TOKENS or SENDOFF_ADMIN_READ_TOKENS to NAME:TOKEN and \
+                  restart it, or run `sendoff console`";
+    Problem::new(Code::NoRoute, detail).into_response()
+}
+
 pub(crate) async fn method_not_allowed(method: Method) -> Problem {
     Problem::new(Code::MethodNotAllowed, format!("this route does not accept {method}"))
 }

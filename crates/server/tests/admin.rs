@@ -98,7 +98,7 @@ async fn every_admin_route_refuses_a_missing_or_too_weak_token() {
         assert!([405, 418].contains(&off.raw(&method, &url, &bearer(BARRIERS), "").await.status));
         checked += 1;
     }
-    assert_eq!(checked, 29 + usize::from(cfg!(feature = "script")));
+    assert_eq!(checked, 30 + usize::from(cfg!(feature = "script")));
     assert_eq!(off.raw("GET", "/console/login", "", "").await.status, 418);
     for (name, token) in [("short", "guessable"), ("twice", READER), ("", BARRIERS)] {
         let api = api().admin(admin(&store).operator_token(name, token));

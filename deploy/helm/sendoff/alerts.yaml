@@ -15,7 +15,7 @@ groups:
           unless on () sendoff_subscriber_workers{job="sendoff"} > 0
         for: 1m
         labels: { severity: critical }
-        annotations: { summary: "No relay owns a lane" }
+        annotations: { summary: "No worker or relay owns a lane" }
       - alert: OutboxStalled
         # In a quiet outbox, one failing message is a stall too. That is left to MessageKeepsFailing.
         # Failing deliveries are left to SubscriberFails, although the outbox's gauges count them.
@@ -166,7 +166,7 @@ groups:
       - alert: RelayIsFenced
         expr: increase(sendoff_relay_verdicts_fenced_total{job="sendoff"}[10m]) > 0
         labels: { severity: warning }
-        annotations: { summary: "A relay lost its lease: it was paused, swapping or overloaded" }
+        annotations: { summary: "A worker or relay lost its lease: it was paused, swapping or overloaded" }
       - alert: WalSlotLags
         expr: max by (slot) (sendoff_wal_lag_seconds{job="sendoff"}) > 300
         for: 2m

@@ -69,7 +69,7 @@ impl Listing {
         let mut text = if self.rows.is_empty() && arguments.after > 0 {
             format!("nothing is in quarantine after {}\n", arguments.after)
         } else if self.rows.is_empty() && !self.inbox.is_empty() {
-            "the relay has quarantined nothing\n".to_owned()
+            "nothing is in the outbox's quarantine\n".to_owned()
         } else if self.rows.is_empty() {
             "nothing is in quarantine\n".to_owned()
         } else {

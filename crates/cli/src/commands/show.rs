@@ -185,6 +185,7 @@ fn text(message: &Message, store: &Store) -> String {
     field("for", handler_of(&message.source).as_deref());
     field("source", Some(own_name(&message.source)));
     field("topic", Some(own_name(&message.topic)));
+    field("task", message.task.as_deref());
     field("key", message.key.as_deref().map(own_name));
     field("sent", message.sent_at.map(|time| time.to_string()).as_deref());
     field("body", message.body_bytes.map(|bytes| counted(bytes, "byte")).as_deref());
@@ -220,16 +221,17 @@ fn held(count: u64) -> String {
 
 /// The commands that would move the message on.
 fn next(message: &Message, store: &Store) -> Option<String> {
-    let either = |actions: [&str; 2]| {
+    let either = |actions: &[&str]| {
         let flags = match message.subscriber.as_deref() {
             Some(name) if message.subscriber == handler_of(&message.source) => {
                 vec![("source", own_name(&message.source)), ("subscriber", name)]
             }
             _ => vec![("source", message.source.as_str())],
         };
-        actions
-            .map(|action| command(&format!("messages {action}"), &message.id, &flags))
-            .join(" or ")
+        let commands = actions
+            .iter()
+            .map(|action| command(&format!("messages {action}"), &message.id, &flags));
+        Vec::from_iter(commands).join(" or\n")
     };
     Some(match (message.waiting_cause?, &message.held_behind) {
         ("message", Some(id)) => command("messages show", id, &[]),
@@ -238,9 +240,10 @@ fn next(message: &Message, store: &Store) -> Option<String> {
         ("no_relay", _) => StallCause::NoRelay.advice().to_owned(),
         ("target" | "stall", _) => "`sendoff doctor`".to_owned(),
         _ if !messages::can_change(store, message.state) => return None,
-        _ if message.state == Place::DueLater => either(["retry", "cancel"]),
-        _ if matches!(message.state, Place::Retrying | Place::Postponed | Place::Quarantined) => {
-            either(["retry", "discard"])
+        _ if message.state == Place::DueLater => either(&["retry", "cancel"]),
+        _ if message.state == Place::Quarantined => either(&["retry", "discard"]),
+        _ if matches!(message.state, Place::Retrying | Place::Postponed) => {
+            either(&["retry", "quarantine", "discard"])
         }
         _ => return None,
     })

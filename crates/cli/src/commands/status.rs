@@ -10,7 +10,7 @@ use sendoff::server::operations::health::{Conditions, Health};
 use sendoff::server::operations::sample::{self, Sample};
 use sendoff::server::operations::subscribers;
 use sendoff::store::doctor::COUNT_MAX;
-use sendoff::store::{Finding, Holder, PauseStatus, SlotStatus, Stall, StallCause, Stats};
+use sendoff::store::{Holder, PauseStatus, SlotStatus, Stall, StallCause, Stats};
 use sendoff::{ErrorKind, Result, TableQuery};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -31,6 +31,7 @@ struct Answer {
     counts: Counts,
     stall: Option<Stall>,
     health: Health,
+    problems: Vec<Health>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     wal: Vec<SlotStatus>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -41,12 +42,7 @@ struct Answer {
 #[serde(untagged)]
 enum Counts {
     Store(Box<Status>),
-    Table {
-        #[serde(flatten)]
-        value: Value,
-        #[serde(skip)]
-        hidden: Option<Finding>,
-    },
+    Table(Value),
 }
 
 #[derive(Debug, Serialize)]
@@ -131,27 +127,26 @@ async fn answer(
         if let Counted::Store(store) = counted {
             name_targets(store, stall).await;
         }
-        conditions.outage = doctor::explain(configuration, stall).await;
+        conditions.outages.extend(doctor::explain(configuration, stall).await);
     }
     conditions.stall.clone_from(&stall);
     conditions.wal_gap = wal.iter().find_map(|slot| slot.gap.clone());
     conditions.lacks_relay &= !matches!(configuration.row_locks(), Ok(Some(_)));
-    let hidden = match &counts {
-        Counts::Table { hidden, .. } => hidden.as_ref(),
-        Counts::Store(_) => None,
-    };
-    let health = conditions.health().or_hidden(hidden);
+    let health = conditions.health();
+    let problems = conditions.problems();
     let address = match counted {
         Counted::Store(store) => &store.shown,
         Counted::Table(table) => &table.shown,
     };
     let is_stalled = stall.as_ref().is_some_and(|stall| stall.cause != StallCause::Paused);
-    let mut text = format!("store        {address}\n{}{lines}", text::health(&health, is_stalled));
+    let mut text = format!("store        {address}\n{}", text::health(&health, is_stalled));
+    text.extend(problems.iter().skip(1).map(text::other_problem));
+    text.push_str(&lines);
     text.extend(wal.iter().map(text::slot));
     let emitted = crate::store::unread_emitted(configuration, &wal).await;
     text.extend(emitted.as_ref().map(text::attention));
     text.extend(stall.as_ref().map(text::stall));
-    Ok((Answer { counts, stall, health, wal, emit_slot_unread: emitted.is_some() }, text))
+    Ok((Answer { counts, stall, health, problems, wal, emit_slot_unread: emitted.is_some() }, text))
 }
 
 /// The counts as JSON and as text, and what they say about the health.
@@ -223,6 +218,10 @@ async fn table_counts(table: &Table) -> Result<(Counts, String, Conditions)> {
         let error = first.error.as_deref().map_or(String::new(), |why| format!(": {}", shown(why)));
         text.push_str(&format!("failing      {} failed{times}{error}\n", shown(&first.id)));
     }
-    let conditions = Conditions { sample: Sample::from(&stats), ..Conditions::default() };
-    Ok((Counts::Table { value, hidden: hidden.finding() }, text, conditions))
+    let conditions = Conditions {
+        sample: Sample::from(&stats),
+        hidden: hidden.finding(),
+        ..Conditions::default()
+    };
+    Ok((Counts::Table(value), text, conditions))
 }

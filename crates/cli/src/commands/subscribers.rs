@@ -5,6 +5,8 @@ use std::time::Duration;
 use sendoff::barrier::members::Removal;
 use sendoff::message::SUBSCRIBER_PREFIX;
 use sendoff::server::operations::display::duration_text;
+use sendoff::server::operations::doctor::has_live_target;
+use sendoff::server::operations::health::no_target_advice;
 use sendoff::server::operations::subscribers::{self, Subscriber};
 use sendoff::store::delivery::{SubscriberStatus, Subscribers};
 use sendoff::{Error, worker};
@@ -82,6 +84,10 @@ fn rows(all: &[Subscriber]) -> String {
     let mut text = table(&headings, &Vec::from_iter(all.iter().map(row)));
     for one in all {
         text.extend(one.detail.iter().map(|detail| format!("{}\n", shown(detail))));
+        // A schedule's error follows the table of schedules.
+        if one.advice.is_some() && one.schedule.is_none() {
+            text.extend(one.error.iter().map(|error| format!("  error: {}\n", shown(error))));
+        }
         text.extend(one.advice.iter().map(|advice| format!("  -> {}\n", shown(advice))));
     }
     text
@@ -141,12 +147,10 @@ async fn list(configuration: &Configuration, store: &Store, format: Format) -> C
     let mut text = if all.is_empty() { "no subscribers".to_owned() } else { rows(&all) };
     text.extend(schedules(&all).map(|schedules| format!("\n{schedules}")));
     text.extend(brokers(&all).map(|brokers| format!("\n{brokers}")));
-    if !all.is_empty() && registered.has_targets() {
+    if !all.is_empty() && registered.has_targets() && !has_live_target(store).await {
         text.push_str(&format!(
-            "\nThis outbox also has targets, whose messages wait while no relay or worker publishes to them.\n\
-             If the targets are gone for good, run\n\
-             `sendoff subscribers remove {}`.",
-            Subscribers::RELAYS
+            "\nthis outbox also has a target, and no running relay or worker publishes to it\n  -> {}\n",
+            no_target_advice()
         ));
     }
     let (removed, listed): (Vec<_>, Vec<_>) = all.iter().partition(|one| one.topics.is_empty());

@@ -220,7 +220,7 @@ def servers(page: Page) -> None:
         sql("ALTER TABLE sendoff_outbox RENAME TO moved")
         shows(page, "main", "Store unavailable")
         sql("ALTER TABLE moved RENAME TO sendoff_outbox")
-        shows(page, "main", "No relay is running")
+        shows(page, "main", "No worker or relay is running")
 
     sql("CREATE TABLE letters (no INTEGER PRIMARY KEY, about TEXT, body TEXT, state TEXT)")
     sql("INSERT INTO letters VALUES (1, 'mail', 'first', 'dead'), (2, 'mail', 'second', 'dead')")

@@ -25,7 +25,7 @@ fn the_exit_code_is_that_of_the_worst_finding() {
     on_each(|folder| {
         let output = folder.run(&["doctor", "--json", "--to", "file:out.jsonl"]);
         assert_ne!(output.code, 0, "no relay runs: {output:?}");
-        assert!(is(&output, "lanes", "warning").contains("0 relays"));
+        assert!(is(&output, "lanes", "warning").contains("0 workers or relays"));
         is(&output, "schema", "ok");
         is(&output, "relay-settings", "ok");
         is(&output, "target", "ok");

@@ -374,7 +374,7 @@ fn no_relay() {
         Views::start(folder, "serve", &receiver()).agree(&Expected {
             counts: &[("due", 1)],
             cause: Some("no_relay"),
-            summary: "No relay is running",
+            summary: "No worker or relay is running",
             link: Some("/doctor"),
             state: "ready",
             checks: &["lanes", "stall"],

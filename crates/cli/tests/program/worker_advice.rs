@@ -1,10 +1,40 @@
-//! What the commands tell the person on call about an outbox that has only workers.
+//! What the commands tell the person on call about an outbox with workers, relays or both.
+//!
+//! A test causes a condition, follows the advice for it, and sees it cured.
 
-use serde_json::json;
+use rustix::process::Signal;
+use serde_json::{Value, json};
 
 use crate::program::folder::{Folder, until};
+use crate::program::http::{log_in, request, request_with, text_with};
+use crate::program::monitoring::listening_port;
 use crate::program::stores::on_each;
-use crate::program::worker::{Application, await_counts, configure, run, send};
+use crate::program::worker::{Application, TOKEN, await_counts, configure, run, send};
+
+fn api(application: &Application, path: &str) -> Value {
+    let bearer = format!("authorization: Bearer {TOKEN}\r\n");
+    request_with(listening_port(&application.relay), "GET", path, &bearer, b"").value
+}
+
+fn page(application: &Application, path: &str) -> String {
+    let port = listening_port(&application.relay);
+    text_with(port, &format!("/console{path}"), &log_in(port, TOKEN))
+}
+
+/// The headlines of all problems that `sendoff status` reports.
+fn problems(folder: &Folder) -> Vec<String> {
+    let status = run(folder, "status");
+    let all = status["problems"].as_array().unwrap().iter();
+    all.map(|problem| problem["summary"].as_str().unwrap().to_owned()).collect()
+}
+
+/// Runs the command that the advice suggests, which starts with these words.
+fn follow(folder: &Folder, advice: &str, start: &str, flags: &str) {
+    let mut commands = advice.split('`').filter_map(|part| part.strip_prefix("sendoff "));
+    let command = commands.find(|command| command.starts_with(start));
+    let command = command.unwrap_or_else(|| panic!("no `sendoff {start}` in {advice}"));
+    run(folder, format!("{command} {flags}").trim_end());
+}
 
 #[test]
 fn a_stopped_worker_is_never_to_be_replaced_by_a_relay() {
@@ -67,6 +97,8 @@ fn a_barrier_names_its_quarantined_continuation() {
         let id = continuation.as_str().unwrap();
         let note = format!("{id} of orders.imported is quarantined in the subscriber billing");
         assert!(why().contains(&note), "{}", why());
+        let failed = api(&billing, "/v1/barriers/import/why")["failed_continuations"].take();
+        assert_eq!((&failed[0]["id"], &failed[0]["state"]), (&continuation, &json!("quarantined")));
 
         run(folder, "messages retry --state quarantined --yes");
         billing.answer("applied");
@@ -88,4 +120,158 @@ fn a_long_stack_keeps_the_applications_frame() {
 
     let shown = folder.run(&["messages", "show", "a1"]).ok().out;
     assert!(shown.contains("/app/billing.py:7 in bill"), "{shown}");
+}
+
+#[test]
+fn an_outbox_without_subscribers_is_cured_by_a_relay() {
+    let folder = Folder::with_store();
+    send(&folder, "a1");
+
+    let health = run(&folder, "status")["health"].take();
+    assert_eq!(health["summary"], "No worker or relay is running");
+    follow(&folder, health["advice"].as_str().unwrap(), "relay", "--once --to file:out.jsonl");
+
+    assert_eq!(run(&folder, "status")["pending"], 0);
+}
+
+#[test]
+fn a_stopped_application_is_one_problem() {
+    let folder = Folder::with_store();
+    configure(&folder, "");
+    Application::start(&folder).stop();
+    assert_eq!(problems(&folder), ["No worker or relay is running"]);
+
+    let _billing = Application::start(&folder);
+    until("nothing is wrong", || problems(&folder).is_empty());
+}
+
+#[test]
+fn the_removal_of_a_target_is_explained_only_while_nothing_publishes_to_it() {
+    on_each(|folder| {
+        configure(folder, "");
+        let billing = Application::start(folder);
+        let subscribers = || folder.run(&["subscribers"]).ok().out;
+        let suggests_removal = || subscribers().contains("subscribers remove sendoff.relay");
+
+        let relay = folder.start(&["relay", "--to", "file:out.jsonl"]);
+        until("the relay publishes", || {
+            run(folder, "send --topic audit.order a-body");
+            folder.path("out.jsonl").metadata().is_ok_and(|file| file.len() > 0)
+        });
+        assert!(!suggests_removal(), "{}", subscribers());
+
+        relay.signal(Signal::TERM);
+        relay.wait().ok();
+        until("the target is missed", suggests_removal);
+        run(folder, "send --topic audit.order a-body");
+        let health = || api(&billing, "/v1/status")["health"].take();
+        until("the worker misses it", || health()["summary"] == "Messages wait for a target");
+        assert_eq!(run(folder, "status")["retrying"], 0);
+
+        follow(folder, health()["advice"].as_str().unwrap(), "subscribers remove", "");
+        until("nothing waits", || run(folder, "status")["pending"] == 0);
+        assert!(!suggests_removal(), "{}", subscribers());
+    });
+}
+
+#[test]
+fn a_worker_with_a_target_of_its_own_is_not_told_to_remove_it() {
+    let folder = Folder::with_store();
+    configure(&folder, "to = 'file:out.jsonl'");
+    let billing = Application::start(&folder);
+
+    until("it has the target", || api(&billing, "/v1/workers")["workers"][0]["target"].is_string());
+    let subscribers = folder.run(&["subscribers"]).ok().out;
+    assert!(!subscribers.contains("sendoff.relay"), "{subscribers}");
+}
+
+#[test]
+fn a_failing_task_is_named_and_its_quarantine_frees_the_key() {
+    on_each(|folder| {
+        configure(folder, "");
+        let mut billing = Application::start_with(folder, &json!({ "backoff_first_ms": 600_000 }));
+        run(
+            folder,
+            "send --topic orders.placed --key a --id a1 --header sendoff-task=shop.<bill> x",
+        );
+        send(folder, "a2");
+        assert_eq!(billing.answer("failed"), "a1");
+        await_counts(folder, &[("retrying", 1), ("held", 1)]);
+
+        let shown = folder.run(&["messages", "show", "a1"]).ok().out;
+        let listed = folder.run(&["messages", "list"]).ok().out;
+        assert!(shown.contains("task     shop.<bill>\n"), "{shown}");
+        assert_eq!(listed.matches("shop.<bill>").count(), 1, "{listed}");
+        for path in ["/messages", "/messages?id=a1", "/subscribers?name=billing"] {
+            until(path, || page(&billing, path).contains("shop.&lt;bill&gt;"));
+        }
+
+        follow(folder, &shown, "messages quarantine", "");
+        assert_eq!(billing.answer("applied"), "a2");
+    });
+}
+
+#[test]
+fn every_problem_is_listed_until_it_is_cured() {
+    let folder = Folder::with_store();
+    configure(&folder, "");
+    let mut billing = Application::start(&folder);
+    send(&folder, "a1");
+    assert_eq!(billing.answer("rejected"), "a1");
+    run(&folder, "pause --topic audit.order");
+
+    let both = ["1 message in quarantine", "1 active pause"];
+    until("status has both", || problems(&folder) == both);
+    assert!(folder.run(&["status"]).ok().out.contains("also         1 active pause\n"));
+    until("the overview has both", || {
+        let overview = page(&billing, "");
+        both.iter().all(|problem| overview.contains(problem))
+    });
+    until("the list has the error", || {
+        page(&billing, "/subscribers").contains("no &lt;amount&gt;")
+    });
+
+    run(&folder, "resume --all");
+    follow(&folder, &folder.run(&["messages", "show", "a1"]).ok().out, "messages retry", "");
+    assert_eq!(billing.answer("applied"), "a1");
+    until("nothing is wrong", || problems(&folder).is_empty());
+}
+
+#[test]
+fn each_live_worker_is_listed_with_its_running_handlers() {
+    on_each(|folder| {
+        configure(folder, "");
+        let mut billing = Application::start(folder);
+        send(folder, "a1");
+        billing.next("deliver");
+        let email =
+            Application::start_with(folder, &json!({ "name": "email", "topics": ["mail"] }));
+        let workers = || {
+            let answer = api(&billing, "/v1/workers");
+            let all = answer["workers"].as_array().unwrap().iter();
+            let mut rows =
+                Vec::from_iter(all.map(|one| format!("{} {}", one["subscribers"], one["running"])));
+            rows.sort();
+            rows
+        };
+
+        until("both are listed", || workers() == [r#"["billing"] 1"#, r#"["email"] 0"#]);
+        assert!(page(&billing, "/workers").contains("/subscribers?name=email"));
+
+        email.stop();
+        until("one is left", || workers() == [r#"["billing"] 1"#]);
+    });
+}
+
+#[test]
+fn a_console_that_is_off_names_the_missing_token() {
+    let folder = Folder::with_store();
+    configure(&folder, "to = 'file:out.jsonl'");
+    let relay = folder.start(&["relay", "--listen", "127.0.0.1:0", "--log-format", "json"]);
+
+    for path in ["/console", "/console/", "/console/messages"] {
+        let (status, problem) = request(listening_port(&relay), "GET", path, b"");
+        assert_eq!((status, &problem["code"]), (404, &json!("no_route")));
+        assert!(problem["detail"].as_str().unwrap().contains("SENDOFF_ADMIN_OPERATOR_TOKENS"));
+    }
 }

@@ -126,7 +126,7 @@ impl Place {
     #[must_use]
     pub fn meaning(self) -> &'static str {
         match self {
-            Self::Ready => "Due, and waiting for a relay to publish it.",
+            Self::Ready => "Due, and waiting for a worker or relay, or for its target.",
             Self::DueLater => "Its sender set a due time that has not come yet.",
             Self::Retrying => "An attempt failed, and it will be tried again.",
             Self::Postponed => "Its target is down or busy, or its pause has just ended.",
@@ -171,6 +171,8 @@ pub struct ListedMessage {
     pub reason: Option<String>,
     /// If it blocks its key, the messages held behind it, up to [`Self::HELD_MAX`].
     pub held: u64,
+    /// The name of the task that a delivery runs, if its sender named one.
+    pub task: Option<String>,
 }
 
 impl ListedMessage {
@@ -180,7 +182,7 @@ impl ListedMessage {
     /// Creates an entry, capping `held`.
     #[must_use]
     pub fn new(status: MessageStatus, reason: Option<String>, held: u64) -> Self {
-        Self { status, reason, held: held.min(Self::HELD_MAX.into()) }
+        Self { status, reason, held: held.min(Self::HELD_MAX.into()), task: None }
     }
 }
 

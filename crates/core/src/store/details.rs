@@ -257,6 +257,10 @@ impl fmt::Display for WaitsFor {
             }
             Self::Stall(stall) => write!(f, "Waiting for a stall to end: {stall}."),
             Self::NoRelay => f.write_str("Waiting for a relay or worker: none leases its lane."),
+            Self::Relay(id) if id.ends_with(RelayId::WORKER_SUFFIX) => {
+                let host = RelayId::host_of(id);
+                write!(f, "Waiting for its turn at the worker on {host}, or in flight.")
+            }
             Self::Relay(id) => write!(f, "Waiting for its turn at relay {id}, or in flight."),
             Self::Worker(name) => write!(f, "Waiting for a worker with a free handler for {name}."),
             Self::Handler(id) => write!(f, "Running on {}.", RelayId::host_of(id)),

@@ -174,7 +174,7 @@ fn judge_counts(
                 describe(count, count >= count_max),
                 begin_with(&begin.quarantined)
             ),
-            "run `sendoff messages list --state quarantined`, fix the cause, then run `sendoff messages requeue`",
+            "run `sendoff messages list --state quarantined`, fix the cause, then run `sendoff messages requeue ID`",
         ),
     };
     let held = match stats.held {
@@ -196,8 +196,10 @@ fn judge_counts(
 fn judge_due(stats: &Stats, due: &str, limits: &Limits) -> Finding {
     let age = Duration::from_millis(stats.oldest_due_ms.unwrap_or(0));
     let found = match stats.oldest_due_ms {
-        None => "nothing is due for a relay; `sendoff subscribers` shows what is due for handlers"
-            .to_owned(),
+        None => {
+            "nothing is due in the outbox; `sendoff subscribers` shows what is due for handlers"
+                .to_owned()
+        }
         Some(_) => format!("{due} due, the oldest for {} s", age.as_secs()),
     };
     if age < limits.oldest_due {
@@ -212,11 +214,12 @@ fn judge_lanes(stats: &Stats, due: &str, limits: &Limits) -> Finding {
         return Finding::ok("lanes", "not needed: relays with row locks do not lease lanes");
     }
     let found = format!(
-        "{} of {} {} leased by {}",
+        "{} of {} {} leased by {} {}",
         stats.lanes_leased,
         counted(stats.lanes, "lane"),
         plural(stats.lanes, "is", "are"),
-        counted(stats.relays, "relay")
+        grouped(stats.relays),
+        plural(stats.relays, "worker or relay", "workers or relays")
     );
     let are_due = plural(stats.due, "message is due", "messages are due");
     let start = StallCause::NoRelay.advice();
@@ -240,11 +243,11 @@ pub fn judge_versions(versions: &[Option<String>], own: &str) -> Finding {
     let others: Vec<String> =
         versions.iter().filter(|version| version.as_deref() != Some(own)).map(name).collect();
     if others.is_empty() {
-        return Finding::ok("versions", format!("every live relay runs version {own}"));
+        return Finding::ok("versions", format!("every live worker and relay runs version {own}"));
     }
     Finding::warning(
         "versions",
-        format!("some relays do not run version {own}: {}", others.join(", ")),
+        format!("some workers or relays do not run version {own}: {}", others.join(", ")),
         "expected during an upgrade; relays without retention support do not retain what they \
          publish",
     )

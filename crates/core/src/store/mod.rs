@@ -33,6 +33,8 @@ mod retention;
 mod slot;
 mod stall;
 mod tail;
+#[doc(hidden)]
+pub mod task_name;
 
 use std::fmt;
 use std::sync::Arc;

@@ -28,6 +28,9 @@ pub(crate) struct OutboxStatus {
     store: String,
     #[schema(inline)]
     pub(crate) health: Health,
+    /// Every present problem, starting with `health`. Empty if that is `ok`.
+    #[schema(inline)]
+    pub(crate) problems: Vec<Health>,
     #[schema(inline)]
     pub(crate) counts: Sample,
     /// A count of messages in the outbox that reaches this is a lower bound.
@@ -49,20 +52,24 @@ impl Service {
             target.paused =
                 pauses.iter().any(|pause| pause.kind == "target" && pause.name == target.name);
         }
+        let outages = Vec::from_iter(
+            targets.iter().filter_map(|one| Some((one.name.clone(), one.error.clone()?))),
+        );
         let conditions = Conditions {
             sample,
             count_max: Some(COUNT_MAX),
             stall: Box::pin(self.diagnose()).await,
-            outage: targets.iter().find_map(|one| Some((one.name.clone(), one.error.clone()?))),
+            outages,
+            hidden: self.monitor.as_ref().and_then(|monitor| monitor.hidden()?.1),
             wal_gap,
             lacks_relay: !has_own_relay && relays.is_some_and(|relays| relays.is_empty()),
             pauses: pauses.len(),
             subscribers: self.subscribers().await?,
         };
-        let hidden = self.monitor.as_ref().and_then(|monitor| monitor.hidden()?.1);
         Ok(OutboxStatus {
             store: self.config.address().to_owned(),
-            health: conditions.health().or_hidden(hidden.as_ref()),
+            health: conditions.health(),
+            problems: conditions.problems(),
             counts: sample,
             count_max: COUNT_MAX,
             targets,

@@ -1,4 +1,4 @@
-//! Reads the subscribers, and the points of their charts.
+//! Reads the subscribers, their workers, and the points of their charts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use super::history::Range;
 use super::service::Service;
 use crate::operations::COUNT_MAX;
 use crate::operations::subscribers::{self, SubscriberDetails};
+use crate::operations::workers::{self, Worker};
 
 /// The start of a period, its successes per second, the percentage of failures, and the mean time.
 type Point = (i64, f64, Option<f64>, Option<f64>);
@@ -19,6 +20,11 @@ impl Service {
     pub(crate) async fn subscribers(&self) -> Result<Vec<SubscriberStatus>> {
         let Ok(store) = self.store() else { return Ok(Vec::new()) };
         self.subscribers.get(self.read(subscribers::if_readable(store, COUNT_MAX))).await
+    }
+
+    pub(crate) async fn workers(&self) -> Result<Vec<Worker>> {
+        let relays = self.counts().await?.relays.unwrap_or_default();
+        Ok(workers::list(&self.subscribers().await?, &relays))
     }
 
     pub(crate) async fn subscriber(

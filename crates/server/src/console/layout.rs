@@ -13,9 +13,10 @@ use crate::operations::display::counted;
 use crate::operations::sample::INBOX_COUNT_MAX;
 
 /// Path, label, and the icon as an SVG path.
-const SECTIONS: [(&str, &str, &str); 8] = [
+const SECTIONS: [(&str, &str, &str); 9] = [
     ("", "Overview", "M3 12h4l3-8 4 16 3-8h4"),
     ("/subscribers", "Subscribers", "M3 12h6M9 12l5-7h7M9 12h12M9 12l5 7h7"),
+    ("/workers", "Workers", "M3 4h18v6H3zM3 14h18v6H3zM7 7v.1M7 17v.1"),
     ("/messages", "Messages", "M3 5h18v14H3zM3 7l9 6 9-6"),
     ("/quarantine", "Quarantine", "M12 4l9 16H3zM12 10v4M12 17v.1"),
     ("/barriers", "Batches", "M3 5h4l6 7-6 7H3M3 12h18M18 9l3 3-3 3"),
@@ -89,7 +90,9 @@ fn sidebar(context: &Context) -> Markup {
     let quarantined = sample.quarantined + by_consumers;
     let current = if context.path() == "/inbox" { "/quarantine" } else { context.path() };
     let applies = |path| match path {
-        "/subscribers" => service.store().is_ok_and(|store| store.deliveries().is_ok()),
+        "/subscribers" | "/workers" => {
+            service.store().is_ok_and(|store| store.deliveries().is_ok())
+        }
         "/barriers" => service.store().is_ok_and(|store| store.barriers().is_ok()),
         "/pauses" => service.store().is_ok_and(|store| store.pauses().is_ok()),
         #[cfg(feature = "script")]

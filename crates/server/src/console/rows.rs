@@ -145,3 +145,8 @@ pub(super) fn message_badge(message: &Message) -> Markup {
 pub(super) fn subscriber_link(context: &Context, subscriber: &str, label: &str) -> Markup {
     html! { a href=(context.url("/subscribers", &[("name", subscriber)])) { (name(label)) } }
 }
+
+/// The name of the task that a message runs, below its topic or id.
+pub(super) fn task(task: Option<&str>) -> Markup {
+    html! { @if let Some(task) = task { small { "Task " (name(task)) } } }
+}

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use sendoff_core::backend::Store;
 use sendoff_core::store::delivery::SubscriberStatus;
 use sendoff_core::store::doctor::{BeginWith, Limits, judge_capped_stats};
-use sendoff_core::store::{Finding, Grade, Stall, StallCause, Stats};
+use sendoff_core::store::{Finding, Grade, LiveRelay, Stall, StallCause, Stats};
 
 use super::COUNT_MAX;
 use super::display::grouped;
-use super::health::{WORKER, inbox_quarantine, messages_are};
+use super::health::{WORKER, inbox_quarantine, messages_are, no_target_advice};
 use super::pauses::{is_capped, list_capped, shown_kind};
 use super::sample::Sample;
 use super::subscribers;
@@ -66,24 +66,35 @@ pub(crate) fn outage(name: &str, error: &str) -> Finding {
     Finding::failure("target", stall.detail, stall.advice)
 }
 
-/// Adds the relays' targets to a stall of a target that was seen only in the store.
+/// Fits the advice for a stall that was seen only in the store to the processes that are running.
 pub async fn name_targets(store: &Store, stall: &mut Stall) {
-    if stall.cause != StallCause::Target {
+    if !matches!(stall.cause, StallCause::Target | StallCause::Unknown) {
         return;
     }
-    // The stall is worth reporting without the names.
-    let relays = store.admin().activity().await.ok().and_then(|activity| activity.relays);
-    let mut targets =
-        BTreeSet::from_iter(relays.into_iter().flatten().filter_map(|one| one.target));
-    if targets.remove(WORKER) && targets.is_empty() {
-        "start a relay with a target: only workers without one are running"
-            .clone_into(&mut stall.advice);
-    } else if !targets.is_empty() {
-        stall.advice = format!(
-            "check {}; the log of the relay or worker has the error",
-            Vec::from_iter(targets).join(", ")
-        );
-    }
+    let relays = live_relays(store).await;
+    let mut targets = BTreeSet::from_iter(relays.iter().filter_map(|one| one.target.as_deref()));
+    let has_plain_worker = targets.remove(WORKER);
+    let targets = Vec::from_iter(targets).join(", ");
+
+    stall.advice = match (stall.cause, targets.is_empty()) {
+        (StallCause::Target, false) => {
+            format!("check {targets}; the log of the relay or worker has the error")
+        }
+        (_, false) => format!("check {targets}, and the log of each worker or relay"),
+        (StallCause::Target, true) if has_plain_worker => no_target_advice(),
+        _ => return,
+    };
+}
+
+/// Whether a live relay or worker publishes to a target.
+pub async fn has_live_target(store: &Store) -> bool {
+    live_relays(store).await.iter().any(|relay| relay.target.as_deref() != Some(WORKER))
+}
+
+/// Empty if they cannot be read, because they only refine a diagnosis.
+async fn live_relays(store: &Store) -> Vec<LiveRelay> {
+    let activity = store.admin().activity().await.ok();
+    activity.and_then(|activity| activity.relays).unwrap_or_default()
 }
 
 /// Converts a stall to a finding. It is only a warning unless the cause is certain, because a slow

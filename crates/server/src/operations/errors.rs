@@ -19,6 +19,8 @@ pub struct ErrorKind {
     pub error: String,
     /// Its message.
     pub id: String,
+    /// The task that this message runs, if its sender named one.
+    pub task: Option<String>,
     #[schema(value_type = String, format = DateTime)]
     pub at: Timestamp,
     /// Text that all of them contain, for the filter `error`.
@@ -33,7 +35,10 @@ pub(super) async fn read(store: &dyn DeliveryStore, subscriber: &str) -> Result<
     filter.subscriber = Some(subscriber.to_owned());
     for state in [DeliveryState::Retrying, DeliveryState::Quarantined] {
         filter.state = Some(state);
-        for row in store.list(&filter).await? {
+        let rows = store.list(&filter).await?;
+        let mut tasks = store.task_names(&Vec::from_iter(rows.iter().map(|row| row.seq))).await?;
+
+        for row in rows {
             let Some(last) = row.failures.into_iter().next() else { continue };
             let kind: &mut ErrorKind = kinds.entry(constant_parts(&last.error)).or_default();
             *(if state == DeliveryState::Retrying {
@@ -43,6 +48,7 @@ pub(super) async fn read(store: &dyn DeliveryStore, subscriber: &str) -> Result<
             }) += 1;
             if last.at >= kind.at {
                 (kind.at, kind.error, kind.id) = (last.at, last.error, row.names.id);
+                kind.task = tasks.remove(&row.seq);
             }
         }
     }

@@ -1,8 +1,8 @@
-//! Summarises the outbox's health as its most serious current condition.
+//! Lists the outbox's present problems, and summarises its health as the most serious one.
 
 use std::time::Duration;
 
-use sendoff_core::store::delivery::{SubscriberState, SubscriberStatus};
+use sendoff_core::store::delivery::{SubscriberState, SubscriberStatus, Subscribers};
 use sendoff_core::store::doctor::Limits;
 use sendoff_core::store::{Finding, Grade, Stall, StallCause};
 use serde::Serialize;
@@ -16,6 +16,18 @@ use super::sample::{INBOX_COUNT_MAX, Sample};
 pub const WORKER: &str = "worker:";
 /// As in a stall check, so that a deploy or a short outage is no failure.
 pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(30);
+/// The headline that goes with the advice of [`StallCause::NoRelay`].
+pub(crate) const NOTHING_RUNS: &str = "No worker or relay is running";
+
+/// What to do while the outbox has targets, and no live process publishes to them.
+#[must_use]
+pub fn no_target_advice() -> String {
+    format!(
+        "start the relay or worker that has the target. If the target is gone for good, run \
+         `sendoff subscribers remove {}`",
+        Subscribers::RELAYS
+    )
+}
 
 /// What is known about an outbox.
 #[derive(Debug, Clone, Default)]
@@ -26,8 +38,10 @@ pub struct Conditions {
     pub count_max: Option<u32>,
     /// Its stall.
     pub stall: Option<Stall>,
-    /// The name and error of a target that is down.
-    pub outage: Option<(String, String)>,
+    /// The name and error of each target that is down.
+    pub outages: Vec<(String, String)>,
+    /// The rows of an external table that the relay passes over.
+    pub hidden: Option<Finding>,
     /// Why a replication slot may have lost messages.
     pub wal_gap: Option<String>,
     /// Whether relays should have registered, and none has.
@@ -38,7 +52,7 @@ pub struct Conditions {
     pub subscribers: Vec<SubscriberStatus>,
 }
 
-/// The most serious current condition.
+/// A present problem, or the statement that there is none.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Health {
     /// `ok`, `warning` or `failure`.
@@ -60,10 +74,7 @@ pub struct Health {
 }
 
 impl Health {
-    /// Reports an external table's hidden rows instead, unless delivery has failed.
-    #[must_use]
-    pub fn or_hidden(self, hidden: Option<&Finding>) -> Self {
-        let Some(hidden) = hidden.filter(|_| self.grade != Grade::Failure) else { return self };
+    fn of_hidden(hidden: &Finding) -> Self {
         let summary = "Some rows are hidden from the relay";
         let advice = hidden.next.as_deref().map(sentence);
         Self { advice, ..Self::new(Grade::Warning, "hidden", summary, &hidden.found) }
@@ -122,91 +133,154 @@ impl Health {
 }
 
 impl Conditions {
-    /// Picks the most serious condition.
+    /// The most serious condition.
     #[must_use]
     pub fn health(&self) -> Health {
-        let subscribers = self
-            .subscribers
-            .iter()
-            .filter_map(|one| Some((one.state(), Health::of_subscriber(one)?)));
-        let worst =
-            subscribers.min_by_key(|(state, health)| (health.grade != Grade::Failure, *state));
-        // A lock that stops the workers also lets their leases expire.
-        let is_blocked = matches!(worst, Some((SubscriberState::Blocked, _)));
-        self.stopped()
-            .filter(|health| !is_blocked || health.cause != Some(StallCause::NoRelay.as_str()))
-            .or(worst.map(|(_, health)| health))
-            .or_else(|| self.needs_attention())
-            .unwrap_or_else(|| self.healthy())
+        self.problems().into_iter().next().unwrap_or_else(|| self.healthy())
     }
 
-    fn stopped(&self) -> Option<Health> {
-        if let Some((name, error)) = &self.outage {
-            let stall = Stall::new(StallCause::Target, error);
-            let summary = match name.as_str() {
-                WORKER => "Messages wait for a relay".to_owned(),
-                _ if self.subscribers.iter().any(|one| one.name == *name) => {
-                    let summary = format!("Subscriber {name} cannot start its handlers");
-                    return Some(Health {
-                        advice: Some("Check the application's connection pool, and restart the application if its handlers hang.".to_owned()),
-                        subscriber: Some(name.clone()),
-                        ..Health::of_stall(summary, &stall)
-                    });
-                }
-                _ => format!("Target {name} is down"),
-            };
-            return Some(Health::of_stall(summary, &stall));
+    /// Every present problem, the most serious first. One that another explains is left out.
+    #[must_use]
+    pub fn problems(&self) -> Vec<Health> {
+        let mut problems = Vec::from_iter(self.outages.iter().map(|one| self.of_outage(one)));
+        problems.extend(self.stalled());
+        problems.extend(
+            self.wal_gap
+                .as_ref()
+                .map(|gap| Health::new(Grade::Failure, "wal_gap", "Messages may be missing", gap)),
+        );
+
+        let nothing_runs = self.nothing_runs();
+        let is_application_down = nothing_runs.is_some() && !self.has_worker();
+        problems.extend(nothing_runs);
+
+        let is_lag_explained = !problems.is_empty() || self.has_late_subscriber();
+        problems.extend(self.of_subscribers(is_application_down));
+        problems.extend(self.lagging().filter(|_| !is_lag_explained));
+
+        // Only the first problem says what else is waiting.
+        let notes = if problems.is_empty() { self.notes() } else { Vec::new() };
+        problems.extend(self.left_to_operators(notes));
+
+        if let Some(hidden) = &self.hidden {
+            let failures = problems.iter().take_while(|one| one.grade == Grade::Failure).count();
+            problems.insert(failures, Health::of_hidden(hidden));
         }
-        // The subscribers' own states are more recent than their stall.
-        let stall = self.stall.as_ref().filter(|stall| stall.subscriber.is_none());
-        let lacks_relay = match stall.map(|stall| (stall.cause, stall)) {
-            Some((StallCause::NoRelay, _)) => true,
-            None | Some((StallCause::Paused, _)) => self.lacks_relay && !self.is_flowing(),
-            Some((StallCause::Publish, stall)) if self.sample.retrying == Some(1) => {
-                return Some(Health::of_stall("A message keeps failing", stall));
-            }
-            Some((_, stall)) => return Some(Health::of_stall("Delivery has stalled", stall)),
-        };
-        if let Some(gap) = &self.wal_gap {
-            return Some(Health::new(Grade::Failure, "wal_gap", "Messages may be missing", gap));
+        problems
+    }
+
+    fn of_outage(&self, (name, error): &(String, String)) -> Health {
+        let mut stall = Stall::new(StallCause::Target, error);
+        if name == WORKER {
+            stall.detail = "Only workers without a target are running".to_owned();
+            stall.advice = no_target_advice();
+            return Health::of_stall("Messages wait for a target", &stall);
         }
-        lacks_relay.then(|| {
-            let due = self.sample.due;
-            let mut stall = Stall::new(StallCause::NoRelay, self.are(due, "due"));
-            let mut summary = "No relay is running";
-            if !self.subscribers.is_empty()
-                && self.subscribers.iter().all(|one| one.workers.is_empty())
+        if self.subscribers.iter().all(|one| one.name != *name) {
+            return Health::of_stall(format!("Target {name} is down"), &stall);
+        }
+
+        "check the application's connection pool, and restart the application if its handlers hang"
+            .clone_into(&mut stall.advice);
+        let summary = format!("Subscriber {name} cannot start its handlers");
+        Health { subscriber: Some(name.clone()), ..Health::of_stall(summary, &stall) }
+    }
+
+    /// The outbox's own stall. The subscribers' states are more recent than theirs.
+    fn outbox_stall(&self) -> Option<&Stall> {
+        self.stall.as_ref().filter(|stall| stall.subscriber.is_none())
+    }
+
+    fn stalled(&self) -> Option<Health> {
+        let stall = self.outbox_stall()?;
+        let summary = match stall.cause {
+            StallCause::NoRelay | StallCause::Paused => return None,
+            StallCause::Target | StallCause::Publish | StallCause::Unknown
+                if !self.outages.is_empty() =>
             {
-                (summary, stall.advice) = (
-                    "No worker or relay is running",
-                    "start the application, or check its log if it is running".to_owned(),
-                );
+                return None;
             }
-            let grade = if due > 0 { Grade::Failure } else { Grade::Warning };
-            Health { grade, ..Health::of_stall(summary, &stall) }
-        })
+            StallCause::Publish if self.sample.retrying == Some(1) => "A message keeps failing",
+            _ => "Delivery has stalled",
+        };
+        Some(Health::of_stall(summary, stall))
     }
 
-    fn needs_attention(&self) -> Option<Health> {
-        let lag = Duration::from_millis(self.sample.lag_ms.unwrap_or(0));
-        let inbox = self.sample.inbox_quarantined.unwrap_or(0);
-        let mut notes = self.notes();
-        let (cause, summary) = if lag >= Limits::default().oldest_due && !self.is_paused() {
-            notes.insert(0, format!("The oldest due message has waited {}.", duration_text(lag)));
-            ("lagging", "Delivery is behind".to_owned())
-        } else if self.sample.quarantined > 0 {
-            notes.extend(self.is_flowing().then(|| "Other messages are flowing.".to_owned()));
-            let messages = messages(self.sample.quarantined, self.count_max);
-            ("quarantined", capitalised(&format!("{messages} in quarantine")))
-        } else if inbox > 0 {
-            ("inbox_quarantined", capitalised(&inbox_quarantine(inbox)))
-        } else if self.pauses > 0 {
-            notes.push("Matching messages stay in the outbox until they are resumed.".to_owned());
-            ("paused", counted(self.pauses as u64, "active pause"))
-        } else {
-            return None;
+    fn nothing_runs(&self) -> Option<Health> {
+        let lacks_relay = match self.outbox_stall().map(|stall| stall.cause) {
+            Some(StallCause::NoRelay) => true,
+            None | Some(StallCause::Paused) => self.lacks_relay && !self.is_flowing(),
+            Some(_) => false,
         };
-        Some(Health::new(Grade::Warning, cause, summary, &notes.join(" ")))
+        // A lock that stops the workers also lets their leases expire.
+        let is_blocked = self.subscribers.iter().any(|one| one.state() == SubscriberState::Blocked);
+        if !lacks_relay || is_blocked || !self.outages.is_empty() {
+            return None;
+        }
+
+        let due = self.sample.due;
+        let stall = Stall::new(StallCause::NoRelay, self.are(due, "due"));
+        let summary =
+            if self.has_worker() { "No worker or relay reads the outbox" } else { NOTHING_RUNS };
+        let grade = if due > 0 { Grade::Failure } else { Grade::Warning };
+        Some(Health { grade, ..Health::of_stall(summary, &stall) })
+    }
+
+    fn has_worker(&self) -> bool {
+        self.subscribers.iter().any(|one| !one.workers.is_empty())
+    }
+
+    /// Whether a subscriber's problem has kept a delivery waiting for long enough to count as lag.
+    fn has_late_subscriber(&self) -> bool {
+        let limit = Limits::default().oldest_due;
+        self.subscribers.iter().any(|one| one.oldest_wait >= limit && one.problem().is_some())
+    }
+
+    fn of_subscribers(&self, is_application_down: bool) -> Vec<Health> {
+        let is_explained = |state| is_application_down && state == SubscriberState::NoWorker;
+        let unexplained = self.subscribers.iter().filter(|one| !is_explained(one.state()));
+        let mut problems = Vec::from_iter(
+            unexplained.filter_map(|one| Some((one.state(), Health::of_subscriber(one)?))),
+        );
+
+        problems.sort_by_key(|(state, health)| (health.grade != Grade::Failure, *state));
+        problems.into_iter().map(|(_, health)| health).collect()
+    }
+
+    fn lagging(&self) -> Option<Health> {
+        let lag = Duration::from_millis(self.sample.lag_ms?);
+        if lag < Limits::default().oldest_due || self.is_paused() {
+            return None;
+        }
+
+        let mut notes = self.notes();
+        notes.insert(0, format!("The oldest due message has waited {}.", duration_text(lag)));
+        Some(Health::new(Grade::Warning, "lagging", "Delivery is behind", &notes.join(" ")))
+    }
+
+    /// The quarantines and the pauses. The first of them gets the notes.
+    fn left_to_operators(&self, mut notes: Vec<String>) -> Vec<Health> {
+        let mut warning = |cause, summary: &str, note: Option<&str>| {
+            let mut notes = std::mem::take(&mut notes);
+            notes.extend(note.map(str::to_owned));
+            Health::new(Grade::Warning, cause, capitalised(summary), &notes.join(" "))
+        };
+        let mut problems = Vec::new();
+
+        if self.sample.quarantined > 0 {
+            let messages = messages(self.sample.quarantined, self.count_max);
+            let note = self.is_flowing().then_some("Other messages are flowing.");
+            problems.push(warning("quarantined", &format!("{messages} in quarantine"), note));
+        }
+        if let Some(count @ 1..) = self.sample.inbox_quarantined {
+            problems.push(warning("inbox_quarantined", &inbox_quarantine(count), None));
+        }
+        if self.pauses > 0 {
+            let summary = counted(self.pauses as u64, "active pause");
+            let note = "Matching messages stay in the outbox until they are resumed.";
+            problems.push(warning("paused", &summary, Some(note)));
+        }
+        problems
     }
 
     fn healthy(&self) -> Health {
@@ -292,6 +366,21 @@ mod tests {
         assert_eq!(health.detail, "Message order 7 keeps failing: 500.");
         assert_eq!(health.message_id.as_deref(), Some("order 7"));
         assert!(!health.advice.unwrap().contains(';'));
+    }
+
+    fn causes(conditions: &Conditions) -> Vec<&'static str> {
+        conditions.problems().iter().filter_map(|problem| problem.cause).collect()
+    }
+
+    #[test]
+    fn every_problem_is_listed_except_the_lag_and_stall_that_an_outage_explains() {
+        let sample = Sample { due: 1, quarantined: 1, lag_ms: Some(90_000), ..Sample::default() };
+        let mut conditions = Conditions { sample, pauses: 1, ..Conditions::default() };
+        assert_eq!(causes(&conditions), ["lagging", "quarantined", "paused"]);
+
+        conditions.stall = Some(Stall::new(StallCause::Unknown, "nothing was published"));
+        conditions.outages = ["a", "b"].map(|name| (name.into(), "refused".into())).to_vec();
+        assert_eq!(causes(&conditions), ["target", "target", "quarantined", "paused"]);
     }
 
     #[test]

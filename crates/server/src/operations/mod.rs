@@ -20,3 +20,4 @@ pub mod subscribers;
 pub mod why;
 
 pub(crate) use sendoff_core::store::doctor::COUNT_MAX;
+pub mod workers;

@@ -34,6 +34,8 @@ pub struct Subscriber {
     pub throttled_until: Option<Timestamp>,
     /// What to do about that state.
     pub advice: Option<String>,
+    /// The last error of the message that blocks a key, or else of its oldest failed delivery.
+    pub error: Option<String>,
     pub workers: u64,
     pub running: u64,
     /// Deliveries that have not started, including held and paused ones.
@@ -61,6 +63,7 @@ impl From<&SubscriberStatus> for Subscriber {
             detail: one.detail(),
             throttled_until: one.throttled_until,
             advice: one.problem().map(|problem| problem.advice),
+            error: one.error.clone(),
             workers: one.workers.len() as u64,
             running: one.running(),
             waiting: one.waiting,

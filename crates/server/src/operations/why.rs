@@ -47,8 +47,51 @@ pub struct Diagnosis {
     pub skips_members: bool,
     pub deadline_waits_for: Option<AwaitedMessage>,
     /// The deliveries of its continuations that are quarantined or have failed.
-    #[serde(skip)]
-    failed_continuations: Vec<DeliveryRow>,
+    pub failed_continuations: Vec<FailedContinuation>,
+}
+
+/// A failed delivery of a barrier's continuation, or of another message that blocks their key.
+#[derive(Debug, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct FailedContinuation {
+    pub id: String,
+    pub topic: String,
+    pub subscriber: String,
+    /// `retrying` or `quarantined`
+    #[schema(value_type = String)]
+    pub state: Place,
+    pub last_error: Option<String>,
+    /// Later messages of the barrier wait behind it
+    pub blocks_others: bool,
+}
+
+impl FailedContinuation {
+    fn of(row: DeliveryRow) -> Self {
+        let is_quarantined = row.state == DeliveryState::Quarantined;
+        Self {
+            id: row.names.id,
+            topic: row.names.topic,
+            subscriber: row.subscriber,
+            state: if is_quarantined { Place::Quarantined } else { Place::Retrying },
+            last_error: row.failures.into_iter().next().map(|failure| failure.error),
+            blocks_others: row.behind > 0,
+        }
+    }
+
+    fn describe(&self) -> String {
+        let Self { id, topic, subscriber, .. } = self;
+        let state =
+            if self.state == Place::Quarantined { "is quarantined" } else { "keeps failing" };
+        let effect = if self.blocks_others {
+            ", and later messages of the barrier wait behind it"
+        } else {
+            ""
+        };
+
+        format!(
+            "the message {id} of {topic} {state} in the subscriber {subscriber}{effect}; retry or discard it"
+        )
+    }
 }
 
 /// A message that was sent before a barrier's deadline, and may answer the barrier.
@@ -57,7 +100,7 @@ pub struct Diagnosis {
 pub struct AwaitedMessage {
     pub id: String,
     pub topic: String,
-    /// Null while the message waits for a relay
+    /// Null while the message is in the outbox
     pub subscriber: Option<String>,
 }
 
@@ -68,31 +111,20 @@ impl Diagnosis {
             format!("no worker runs the subscriber {name}; if it was renamed, run `sendoff subscribers remove {name} --excuse-members`")
         });
         let deadline = self.deadline_waits_for.iter().map(|AwaitedMessage { id, topic, subscriber }| {
-            let (taker, limit) = (subscriber.as_deref().unwrap_or("a relay"), DEADLINE_WAIT_MAX.as_secs());
+            let (taker, limit) = (subscriber.as_deref().unwrap_or("a worker or relay"), DEADLINE_WAIT_MAX.as_secs());
             format!("the deadline waits up to {limit} s for {taker} to handle the earlier message {id} of {topic}, which may be an answer")
         });
         let is_hidden =
             self.skips_members && self.explained.why.status.state != BarrierState::Cancelled;
         let cancelled = is_hidden.then(|| "the batch or its parent is cancelled, so each remaining member is skipped when it is due".to_owned());
-        let continuations = self.failed_continuations.iter().map(describe_continuation);
+        let continuations = self.failed_continuations.iter().map(FailedContinuation::describe);
         subscribers.chain(deadline).chain(cancelled).chain(continuations).collect()
     }
 
     async fn find_causes(&mut self, store: &dyn DeliveryStore, id: &BarrierId) -> Result<()> {
-        let Explained { why: Why { status, .. }, messages, .. } = &self.explained;
-        let mut names =
-            BTreeSet::from_iter(messages.iter().filter_map(|one| one.subscriber.clone()));
-        if !names.is_empty() {
-            let workers = store.peers().await?.workers;
-            names.retain(|name| {
-                !name.ends_with(GiveUp::SUFFIX) && workers.values().all(|own| !own.contains(name))
-            });
-            self.subscribers_without_worker = names;
-        }
-        if let Some(batches) = store.batches().filter(|_| id.tenant().is_empty()) {
-            self.skips_members =
-                !cancellations(batches, &BTreeSet::from([id.id()])).await?.is_empty();
-        }
+        let status = &self.explained.why.status;
+        self.subscribers_without_worker = without_worker(store, &self.explained.messages).await?;
+
         let should_close = status.overdue && status.on_deadline == OnDeadline::Continue;
         if let Some(deadline) = status.deadline_at.filter(|_| should_close) {
             let awaited = awaited_answer(store, id, deadline).await?;
@@ -102,11 +134,36 @@ impl Diagnosis {
                 subscriber: one.subscriber,
             });
         }
-        if let Some(topic) = status.continue_with.as_ref().filter(|_| id.tenant().is_empty()) {
+
+        // A tenant's barrier belongs to a script, so no subscriber has its members or continuations.
+        if !id.tenant().is_empty() {
+            return Ok(());
+        }
+
+        if let Some(batches) = store.batches() {
+            let cancelled = cancellations(batches, &BTreeSet::from([id.id()])).await?;
+            self.skips_members = !cancelled.is_empty();
+        }
+        if let Some(topic) = &status.continue_with {
             self.failed_continuations = failed_continuations(store, id, topic).await?;
         }
         Ok(())
     }
+}
+
+/// The subscribers of these messages that no live worker runs.
+async fn without_worker(
+    store: &dyn DeliveryStore,
+    messages: &[MemberMessage],
+) -> Result<BTreeSet<String>> {
+    let mut names = BTreeSet::from_iter(messages.iter().filter_map(|one| one.subscriber.clone()));
+    names.retain(|name| !name.ends_with(GiveUp::SUFFIX));
+
+    if !names.is_empty() {
+        let workers = store.peers().await?.workers;
+        names.retain(|name| workers.values().all(|own| !own.contains(name)));
+    }
+    Ok(names)
 }
 
 /// All continuations of a barrier have its id as their key, so a failed one blocks those after a retry.
@@ -114,7 +171,7 @@ async fn failed_continuations(
     store: &dyn DeliveryStore,
     id: &BarrierId,
     topic: &str,
-) -> Result<Vec<DeliveryRow>> {
+) -> Result<Vec<FailedContinuation>> {
     let mut failed = Vec::new();
     for state in [DeliveryState::Quarantined, DeliveryState::Retrying] {
         let mut filter = DeliveryFilter::first(CONTINUATIONS_MAX);
@@ -127,19 +184,7 @@ async fn failed_continuations(
     // Another message with that key counts only if it blocks the key.
     failed.retain(|row| row.names.topic == topic || row.behind > 0);
     failed.retain(|row| row.state == DeliveryState::Quarantined || row.attempts > 0);
-    Ok(failed)
-}
-
-fn describe_continuation(row: &DeliveryRow) -> String {
-    let is_quarantined = row.state == DeliveryState::Quarantined;
-    let state = if is_quarantined { "is quarantined" } else { "keeps failing" };
-    let effect =
-        if row.behind > 0 { ", and later messages of the barrier wait behind it" } else { "" };
-
-    format!(
-        "the message {} of {} {state} in the subscriber {}{effect}; retry or discard it",
-        row.names.id, row.names.topic, row.subscriber
-    )
+    Ok(failed.into_iter().map(FailedContinuation::of).collect())
 }
 
 pub async fn diagnose(store: &Store, id: &BarrierId) -> Result<Option<Diagnosis>> {

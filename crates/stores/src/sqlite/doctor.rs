@@ -92,7 +92,7 @@ fn journal(tx: &Connection) -> Result<Finding, Failure> {
     Ok(Finding::warning(
         "journal-mode",
         format!("journal_mode is {mode}: readers and the writer wait for each other"),
-        "run `sendoff relay` or `sendoff migrate` to enable WAL; a restored dump does not keep it",
+        "run `sendoff migrate` to enable WAL; a restored dump does not keep it",
     ))
 }
 

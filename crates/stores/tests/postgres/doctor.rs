@@ -204,7 +204,7 @@ async fn reports_other_relay_versions_and_unpartitioned_retained_rows() {
     let (store, url) = migrated().await;
     let _owner = Owner::of(&store).await;
     let client = connect(&url).await;
-    assert_found(&examine(&store).await, "versions", Grade::Ok, "every live relay");
+    assert_found(&examine(&store).await, "versions", Grade::Ok, "every live worker");
     client
         .batch_execute(
             "UPDATE sendoff.relay SET version = '0.0.1'; \

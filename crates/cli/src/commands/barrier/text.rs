@@ -40,7 +40,7 @@ pub(super) fn status(status: &Status) -> String {
     if let Some(topic) = &status.continue_with {
         let dispatched = match (status.complete, status.dispatched) {
             (true, Some(true)) => ", sent and confirmed",
-            (true, _) => ", in the outbox until a relay publishes it",
+            (true, _) => ", in the outbox until a worker or relay takes it",
             (false, _) => "",
         };
         field("continues", format!("{}{dispatched}", shown(topic)));

@@ -96,11 +96,23 @@ fn unpublished(messages: &[Message]) -> String {
             cell(message.key.as_deref().map(own_name)),
             message.attempts.to_string(),
             time(next),
+            cell(message.task.as_deref()),
             cell(message.last_error.as_deref()),
         ]
     };
-    let headings =
-        ["seq", "id", "source", "subscriber", "state", "topic", "key", "attempts", "due", "error"];
+    let headings = [
+        "seq",
+        "id",
+        "source",
+        "subscriber",
+        "state",
+        "topic",
+        "key",
+        "attempts",
+        "due",
+        "task",
+        "error",
+    ];
     columns::messages(&headings, &Vec::from_iter(messages.iter().map(row)))
         + "next: `sendoff messages show ID`, or `sendoff messages retry|quarantine|discard|cancel`\n"
 }

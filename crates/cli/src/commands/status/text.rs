@@ -27,6 +27,13 @@ pub(super) fn health(health: &Health, is_stalled: bool) -> String {
     text
 }
 
+/// A problem after the most serious one.
+pub(super) fn other_problem(problem: &Health) -> String {
+    let mut text = format!("also         {}\n", shown(&problem.summary));
+    text.extend(problem.advice.iter().map(|advice| format!("             -> {}\n", shown(advice))));
+    text
+}
+
 pub(super) fn stall(stall: &Stall) -> String {
     let (cause, detail, advice) =
         (stall.cause.as_str(), shown(&stall.detail), shown(&stall.advice));

@@ -69,7 +69,7 @@ fn every_console_page_shows_the_store() {
     let cookie = head.lines().find_map(|line| line.strip_prefix("set-cookie: "));
     let cookie = format!("cookie: {}\r\n", cookie.unwrap().split(';').next().unwrap());
     for (path, expected) in [
-        ("", "No relay is running"),
+        ("", "No worker or relay is running"),
         ("/messages", "next-one"),
         ("/messages?id=odd-one", "undecodable"),
         ("/quarantine", "odd-one"),

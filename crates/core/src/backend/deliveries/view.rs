@@ -196,10 +196,11 @@ impl<'a> View<'a> {
         let capped = next.is_some() && seqs.len() < room;
         let mut filter = filter.clone();
         filter.subscriber = None;
+        let mut tasks = self.store.task_names(&seqs).await?;
         let rows = self.by_seqs(seqs, 0).await?;
-        messages.extend(
-            rows.iter().filter(|row| self.matches(&filter, row)).map(|row| self.listed(row)),
-        );
+        for row in rows.iter().filter(|row| self.matches(&filter, row)) {
+            messages.push(ListedMessage { task: tasks.remove(&row.seq), ..self.listed(row) });
+        }
         Ok(MessagePage::new(messages, next.map(Into::into), capped))
     }
 

@@ -30,6 +30,15 @@ pub trait SubscriberAdmin: Send + Sync {
     /// Database errors.
     async fn periods(&self, subscriber: &str, length: Duration) -> Result<Vec<Period>>;
 
+    /// Reads the header `sendoff-task` of those of these deliveries that have it, by seq. It reads no
+    /// bodies. The default finds none.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn task_names(&self, _seqs: &[i64]) -> Result<BTreeMap<i64, String>> {
+        Ok(BTreeMap::new())
+    }
+
     /// Lists the outcomes before a seq, newest first. Relays delete them after their retention.
     ///
     /// # Errors

@@ -25,6 +25,21 @@ const FAILURES_IN_A_ROW: u64 = 3;
 /// Longer than two heartbeats, so that other workers have reported their successes.
 const FAILING_AFTER: Duration = Duration::from_secs(5);
 const BEHIND_AFTER: Duration = Duration::from_secs(60);
+/// For each state.
+const SEARCHED_FOR_ERROR_MAX: u32 = 10;
+
+/// A wait that a handler asked for is no failure.
+fn last_error(row: &DeliveryRow) -> Option<String> {
+    let has_failed =
+        row.attempts > 0 || row.inherited.failures > 0 || row.state == DeliveryState::Quarantined;
+    row.failures.first().filter(|_| has_failed).map(|failure| failure.error.clone())
+}
+
+/// Whether an error suggests that a run had too much to do.
+fn suggests_overload(error: &str) -> bool {
+    let error = error.to_ascii_lowercase();
+    ["timed out", "timeout", "deadline", "memory"].iter().any(|sign| error.contains(sign))
+}
 
 /// One subscriber, over all workers. Its counts include its give-up deliveries.
 #[derive(Debug, Clone, Default)]
@@ -49,6 +64,8 @@ pub struct SubscriberStatus {
     pub lag: Duration,
     /// The id of its message that keeps failing, if there is just one, or that blocks its key.
     pub failing_id: Option<String>,
+    /// The last error of that message, or else of its oldest failed delivery. Only [`Self::read`] sets this.
+    pub error: Option<String>,
     /// All its attempts.
     pub total: Attempts,
     /// The attempts of about the last minute.
@@ -70,8 +87,8 @@ pub struct SubscriberStatus {
     failures_in_a_row: u64,
     /// Unlike `retrying`, this includes the deliveries whose next attempt is running.
     has_retries: bool,
-    /// Its present tick has taken over the period of a failed one.
-    has_grown_period: bool,
+    /// Its present tick has taken over the period of one that ran out of time or memory.
+    may_need_cap: bool,
     failing_for: Duration,
     is_paused: bool,
     /// The state of the delivery that has blocked its key for a long time.
@@ -91,10 +108,34 @@ impl SubscriberStatus {
         for status in all.iter_mut().filter(|status| status.may_have_blocked_key()) {
             if let Some(blocker) = blocked_key::find(store, &status.name, snapshot.now).await? {
                 status.key_blocker = Some(blocker.state);
+                status.error = last_error(&blocker);
                 status.failing_id = Some(blocker.names.id);
             }
         }
+
+        for status in all.iter_mut().filter(|status| status.error.is_none()) {
+            status.error = status.find_error(store).await?;
+        }
         Ok(all)
+    }
+
+    /// A retrying delivery comes first, because a quarantined one may be long forgotten.
+    async fn find_error(&self, store: &dyn DeliveryStore) -> Result<Option<String>> {
+        let states = [
+            (DeliveryState::Retrying, self.has_retries),
+            (DeliveryState::Quarantined, self.quarantined > 0),
+        ];
+        for (state, _) in states.into_iter().filter(|(_, has_any)| *has_any) {
+            let oldest = DeliveryFilter {
+                subscriber: Some(self.name.clone()),
+                state: Some(state),
+                ..DeliveryFilter::first(SEARCHED_FOR_ERROR_MAX)
+            };
+            if let Some(error) = store.list(&oldest).await?.iter().find_map(last_error) {
+                return Ok(Some(error));
+            }
+        }
+        Ok(None)
     }
 
     fn may_have_blocked_key(&self) -> bool {
@@ -156,7 +197,9 @@ impl SubscriberStatus {
 
     fn set_schedule(&mut self, ScheduleState { now, row, pending, results }: ScheduleState) {
         let ScheduleRow { definition, next_at, last_at, .. } = row;
-        self.has_grown_period = pending.as_ref().is_some_and(|tick| tick.inherited.failures > 0);
+        let has_grown_period = pending.as_ref().is_some_and(|tick| tick.inherited.failures > 0);
+        self.may_need_cap =
+            has_grown_period && results.error.as_deref().is_some_and(suggests_overload);
 
         let is_running = pending.as_ref().is_some_and(|tick| tick.worker.is_some());
         if !is_running && !self.is_paused && self.throttled_until.is_none() {
@@ -389,7 +432,7 @@ impl SubscriberStatus {
                 "restart the application, and give the handler's own calls a timeout; \
                  `sendoff subscribers show {name}` lists the calls and their hosts"
             ),
-            SubscriberState::Failing if self.has_grown_period => {
+            SubscriberState::Failing if self.may_need_cap => {
                 "fix the cause of its errors; its period has grown with each failed tick, so if a run has \
                  too much to do, cap the period with the schedule's option period_max (periodMaxMs)".to_owned()
             }

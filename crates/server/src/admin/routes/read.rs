@@ -26,6 +26,7 @@ pub(super) fn routes() -> Routes {
     routes
         .routes(routes!(status))
         .routes(routes!(relays))
+        .routes(routes!(workers))
         .routes(routes!(subscribers))
         .routes(routes!(subscriber))
         .routes(routes!(groups))
@@ -55,6 +56,16 @@ async fn relays(call: Call) -> Result<Json<Value>> {
     let all = call.service.counts().await?.relays.unwrap_or_default();
     let (relays, next_after) = query::<Paging>(&call.uri)?.of(all)?;
     Ok(Json(json!({ "relays": relays, "next_after": next_after })))
+}
+
+/// List the live worker processes
+#[utoipa::path(
+    get, path = "/v1/workers", operation_id = "listWorkers", tag = "admin", params(Paging),
+    responses((status = 200, description = "Success", body = schema::Workers)),
+)]
+async fn workers(call: Call) -> Result<Json<Value>> {
+    let (workers, next_after) = query::<Paging>(&call.uri)?.of(call.service.workers().await?)?;
+    Ok(Json(json!({ "workers": workers, "next_after": next_after })))
 }
 
 /// List the subscribers, over all workers
@@ -140,13 +151,14 @@ async fn why(call: Call) -> Result<Json<Value>> {
         subscribers_without_worker,
         skips_members,
         deadline_waits_for,
-        ..
+        failed_continuations,
     } = call.service.why(&call.barrier()?).await?;
     Ok(Json(json!({
         "status": StatusWithState::from(why.status), "waiting_for": why.waiting_for,
         "acks_per_s": why.acks_per_s, "estimated_at": why.estimated_at, "evidence": why.evidence,
         "messages": messages, "subscribers_without_worker": subscribers_without_worker,
         "deadline_waits_for": deadline_waits_for, "skips_members": skips_members,
+        "failed_continuations": failed_continuations,
     })))
 }
 

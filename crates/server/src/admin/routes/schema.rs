@@ -25,6 +25,12 @@ pub(super) struct Relay {
 }
 
 #[derive(ToSchema)]
+pub(super) struct Workers {
+    workers: Vec<crate::operations::workers::Worker>,
+    next_after: Option<u64>,
+}
+
+#[derive(ToSchema)]
 pub(super) struct Subscribers {
     subscribers: Vec<crate::operations::subscribers::Subscriber>,
     /// A count that reaches this is a lower bound.
@@ -114,6 +120,7 @@ pub(super) struct Why {
     /// The batch or one of its ancestors is cancelled
     skips_members: bool,
     deadline_waits_for: Option<crate::operations::why::AwaitedMessage>,
+    failed_continuations: Vec<crate::operations::why::FailedContinuation>,
 }
 
 #[derive(ToSchema)]

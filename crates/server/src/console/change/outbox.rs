@@ -16,7 +16,7 @@ use crate::problem::Code;
 
 /// Unlike a retry, a requeue keeps a delayed message's due time.
 pub(in crate::console) const REQUEUE_EFFECT: &str =
-    "The relay tries again, in key order. Fix the cause first.";
+    "They are tried again, in key order. Fix the cause first.";
 
 pub(super) async fn propose(
     context: &Context,
@@ -73,9 +73,7 @@ pub(super) async fn apply(
     }
     if done.in_flight > 0 {
         let (count, are) = (grouped(done.in_flight), plural(done.in_flight, "is", "are"));
-        notes.push(format!(
-            "{count} {are} in flight. Try again once the relay's attempt has ended."
-        ));
+        notes.push(format!("{count} {are} in flight. Try again once the attempt has ended."));
         notes.extend(done.warning.map(|warning| capitalised(warning) + "."));
     }
     if done.skipped > 0 {

@@ -11,6 +11,7 @@ mod search;
 mod subscribers;
 #[cfg(feature = "script")]
 mod tenants;
+mod workers;
 
 use std::sync::Arc;
 
@@ -43,6 +44,7 @@ pub(super) fn routes() -> Router<Arc<Service>> {
     routes
         .route("/console/search", get(search::redirect))
         .route("/console/subscribers", page!(subscribers::title, subscribers))
+        .route("/console/workers", page!("Workers", workers))
         .route("/console/messages", page!("Messages", messages))
         .route("/console/quarantine", page!("Quarantine", messages))
         .route("/console/inbox", page!("Quarantine", messages))

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
-use sendoff_core::store::{LiveRelay, Place, RelayId};
+use sendoff_core::store::{Grade, LiveRelay, Place, RelayId, StallCause};
+use sendoff_core::text::escape;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -14,12 +15,12 @@ use crate::admin::paging::Paging;
 use crate::admin::status::Target;
 use crate::console::context::Context;
 use crate::console::widgets::{
-    action, at_least, badge, capped, empty, facts, health_banner, name, or_dash, pager,
-    post_button, table, time,
+    action, at_least, badge, capitalised, capped, empty, facts, health_banner, name, or_dash,
+    pager, post_button, prose, table, time, tone,
 };
 use crate::operations::COUNT_MAX;
 use crate::operations::display::{duration_text, grouped, rate_text};
-use crate::operations::health::{Health, WORKER};
+use crate::operations::health::{Health, NOTHING_RUNS, WORKER};
 use crate::operations::sample::{INBOX_COUNT_MAX, Sample};
 
 #[derive(Deserialize)]
@@ -47,7 +48,10 @@ pub(super) async fn content(context: &Context) -> Result<Markup> {
     let live = context.service.counts().await?.relays;
     let now = status.counts;
     Ok(html! {
-        div #health data-live role="status" { (health(context, &status.health, &now)) }
+        div.stack #health data-live role="status" {
+            (health(context, &status.health, &now))
+            (other_problems(context, status.problems.get(1..).unwrap_or_default(), &now))
+        }
         (demo(context))
         @if !subscribers.is_empty() { (search::form(context)) (subscribers::list(context, subscribers)) }
         (charts(context, &now, range))
@@ -56,12 +60,42 @@ pub(super) async fn content(context: &Context) -> Result<Markup> {
             section.card #targets data-live { header { h2 { "Targets" } } (targets(context, &status.targets)) }
         }
         @if let Some(live) = live {
-            section.card #relays data-live { header { h2 { "Relays" } } (relays(context, &Paging { after, limit }, live)?) }
+            section.card #relays data-live { header { h2 { "Workers and relays" } } (relays(context, &Paging { after, limit }, live)?) }
         }
     })
 }
 
 fn health(context: &Context, health: &Health, now: &Sample) -> Markup {
+    health_banner(health, &next_step(context, health, now))
+}
+
+/// The problems after the most serious one.
+fn other_problems(context: &Context, problems: &[Health], now: &Sample) -> Markup {
+    let rows = problems.iter().map(|problem| {
+        let label = if problem.grade == Grade::Failure { "Failure" } else { "Warning" };
+        [
+            badge(tone(problem.grade), label),
+            html! {
+                strong { (escape(&problem.summary)) }
+                small { (prose(&problem.detail)) }
+                @if let Some(advice) = &problem.advice { small { (prose(advice)) } }
+            },
+            next_step(context, problem, now),
+        ]
+    });
+
+    html! {
+        @if !problems.is_empty() {
+            section.card {
+                header { h2 { "Other problems" } }
+                (table(["Grade", "Problem", "Actions"], rows, html! {}))
+            }
+        }
+    }
+}
+
+/// A link to the page on which the problem can be examined.
+fn next_step(context: &Context, health: &Health, now: &Sample) -> Markup {
     let is_retrying = now.retrying.is_some_and(|count| count > 0);
     let page = |path, label| Some((context.url(path, &[]), label));
     let next = match (&health.message_id, health.cause) {
@@ -81,8 +115,7 @@ fn health(context: &Context, health: &Health, now: &Sample) -> Markup {
         (_, None) => None,
     };
 
-    let link = html! { @if let Some((url, label)) = next { a.button href=(url) { (label) } } };
-    health_banner(health, &link)
+    html! { @if let Some((url, label)) = next { a.button href=(url) { (label) } } }
 }
 
 /// The URL of the messages in a state.
@@ -183,12 +216,10 @@ fn relays(context: &Context, paging: &Paging, all: Vec<LiveRelay>) -> Result<Mar
             or_dash(relay.started_at.map(time)),
         ]
     });
-    let none = empty(
-        "No live relays",
-        "Start the application's worker, or `sendoff relay` if you use one. Relays that use row locks are not listed.",
-    );
+    let advice = capitalised(StallCause::NoRelay.advice());
+    let none = empty(NOTHING_RUNS, &format!("{advice}. Relays that use row locks are not listed."));
     Ok(html! {
-        (table(["Relay", "State", "Lanes", "Started"], rows, none))
+        (table(["Process", "State", "Lanes", "Started"], rows, none))
         (pager(context, "after", next.map(|next| next.to_string())))
     })
 }

@@ -12,7 +12,7 @@ use serde_json::json;
 use super::{charts, search};
 use crate::admin::Result;
 use crate::console::context::{Context, with};
-use crate::console::rows::{Button, entry, filter_link, subscriber_link};
+use crate::console::rows::{Button, entry, filter_link, subscriber_link, task};
 use crate::console::widgets::{
     action, badge, banner, capitalised, capped, empty, facts, health_banner, name, or_dash, table,
     time,
@@ -80,7 +80,10 @@ pub(super) fn list(context: &Context, mut all: Vec<SubscriberStatus>) -> Markup 
         let [workers, running, waiting, retrying, quarantined] = counts(context, status);
         let [wait, rate, share, took] = Subscriber::from(status).figures().map(figure);
         [
-            subscriber_link(context, &status.name, &status.name),
+            html! {
+                (subscriber_link(context, &status.name, &status.name))
+                @if let Some(error) = &status.error { small.clamp { (escape(error)) } }
+            },
             state(status),
             workers,
             running,
@@ -273,7 +276,7 @@ fn errors(
             name(&kind.error),
             link("retrying", kind.retrying),
             link("quarantined", kind.quarantined),
-            html! { (entry(context, None, (&kind.id, ""), None)) small { (time(kind.at)) } },
+            html! { (entry(context, None, (&kind.id, ""), None)) (task(kind.task.as_deref())) small { (time(kind.at)) } },
         ]
     });
     let buttons = [

@@ -68,12 +68,15 @@ impl Outcome {
         match self.outcome.as_str() {
             EndedDelivery::HANDLED => format!("Its handler succeeded{}.", after("attempt")),
             EndedDelivery::DISCARDED => {
-                format!("An operator discarded it{}.", after("failed attempt"))
+                format!(
+                    "It was discarded{}, by an operator or because its quarantine expired.",
+                    after("failed attempt")
+                )
             }
             EndedDelivery::DUPLICATE => {
                 "The subscriber had handled a message with this source and id before.".to_owned()
             }
-            EndedDelivery::SKIPPED => "Its batch was cancelled.".to_owned(),
+            EndedDelivery::SKIPPED => "It or its batch was cancelled.".to_owned(),
             EndedDelivery::SUPERSEDED => "A newer message or tick replaced it.".to_owned(),
             _ => String::new(),
         }

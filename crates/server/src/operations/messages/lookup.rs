@@ -6,7 +6,7 @@ use sendoff_core::inbox::QuarantinedDelivery;
 use sendoff_core::store::delivery::{SubscriberState, SubscriberStatus};
 use sendoff_core::store::{
     ListedMessage, MessageDetails, MessageFilter, MessageStatus, OutboxAdmin, PauseStatus, Place,
-    RetainedMessage, RetainedQuery, Stall, WaitsFor,
+    RetainedMessage, RetainedQuery, Stall, WaitsFor, task_name,
 };
 
 use super::history::{self, Outcome};
@@ -211,6 +211,7 @@ fn explained(
         message.waiting_for = Some("Waiting for a relay to claim it.".to_owned());
         message.waiting_cause = Some("relay");
     }
+    message.task = task_name::find(details.headers.iter().map(|(name, value)| (&**name, &**value)));
     message.quarantined_at = details.quarantined_at;
     let failures = details.attempts.iter();
     message.failures =

@@ -23,6 +23,8 @@ pub struct Message {
     #[schema(value_type = String)]
     pub state: Place,
     pub topic: String,
+    /// The header `sendoff-task`. In a list, only deliveries have it.
+    pub task: Option<String>,
     pub key: Option<String>,
     /// Its position in the outbox, which selects it for an action.
     pub seq: Option<i64>,
@@ -108,6 +110,7 @@ impl From<MessageStatus> for Message {
             source: status.source,
             state: status.place,
             topic: status.topic,
+            task: None,
             key: status.key,
             seq: status.seq,
             attempts: status.attempts,
@@ -136,7 +139,7 @@ impl From<MessageStatus> for Message {
 
 impl From<ListedMessage> for Message {
     fn from(listed: ListedMessage) -> Self {
-        Self { reason: listed.reason, held: listed.held, ..listed.status.into() }
+        Self { reason: listed.reason, held: listed.held, task: listed.task, ..listed.status.into() }
     }
 }
 

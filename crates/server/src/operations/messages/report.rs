@@ -112,7 +112,7 @@ pub fn past_tense(action: MessageAction) -> &'static str {
 pub fn effect(action: MessageAction) -> &'static str {
     match action {
         MessageAction::Retry => {
-            "The relay tries at once, in key order. A delayed message is sent before its due time."
+            "They are tried at once, in key order. A delayed message is sent before its due time."
         }
         MessageAction::Quarantine => {
             "Quarantined messages are kept but not published, and their keys continue without them. \

@@ -3,16 +3,17 @@
 #[cfg(any(feature = "postgres", feature = "mysql"))]
 mod overdue;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff_core::Result;
-use sendoff_core::store::RetainedMessage;
 use sendoff_core::store::delivery::{
     DeliveryState, EndedDelivery, HistoryOf, Period, Snapshot, SubscriberAdmin,
 };
+use sendoff_core::store::{RetainedMessage, task_name};
 
-use super::dialect::{Dialect, Sql};
+use super::dialect::{Dialect, Param, Sql};
 use super::read::{self, duration, first_in_line, is_time, number, text, time};
 use super::{Deliveries, Purpose, activity, claim, fan_out, history, write_limit};
 use crate::sql::value::corrupt;
@@ -73,6 +74,19 @@ impl SubscriberAdmin for Deliveries {
         Ok(rows.into_iter().filter_map(activity::to_period).map(|(_, period)| period).collect())
     }
 
+    async fn task_names(&self, seqs: &[i64]) -> Result<BTreeMap<i64, String>> {
+        if seqs.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+
+        let rows = self.query(Purpose::Inspect, |sql| headers_of_tasks(sql, seqs)).await?;
+        let names = rows.into_iter().filter_map(|mut row| {
+            let seq = number(&mut row);
+            Some((seq, task_name::find_in_json(text(&mut row).as_bytes())?))
+        });
+        Ok(names.collect())
+    }
+
     async fn history(
         &self,
         of: HistoryOf<'_>,
@@ -120,6 +134,16 @@ impl SubscriberAdmin for Deliveries {
         }
         Ok(made)
     }
+}
+
+/// Returns the seq and headers of those of the deliveries that may name a task.
+fn headers_of_tasks(sql: &Sql, seqs: &[i64]) -> String {
+    format!(
+        "SELECT d.seq, d.headers FROM {} WHERE d.seq {} AND d.headers LIKE '%{}%'",
+        sql.deliveries("d", "seq"),
+        sql.is_in(Param::integers(seqs.iter().copied())),
+        task_name::HEADER,
+    )
 }
 
 /// Returns the time, id and running handlers of each live worker. Without workers, one row has the time.

@@ -62,6 +62,7 @@ fn of_outbox(context: &Context, message: &Message) -> Markup {
     };
     let facts = facts([
         ("Topic", own(is_known.then(|| filter_link(context, "topic", Some(&message.topic))))),
+        ("Task", message.task.as_deref().map(name)),
         ("Key", own(message.key.as_deref().map(|key| filter_link(context, "key", Some(key))))),
         ("Source", own(Some(name(&message.source)))),
         (

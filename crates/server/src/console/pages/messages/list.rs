@@ -9,7 +9,7 @@ use super::outcomes;
 use crate::admin::Result;
 use crate::console::context::{Context, with};
 use crate::console::filter::Filter;
-use crate::console::rows::{Button, entry, filter_link, message_badge};
+use crate::console::rows::{Button, entry, filter_link, message_badge, task};
 use crate::console::widgets::{capitalised, capped, empty, name, or_dash, pager, table, time};
 use crate::operations::messages::{Message, MessageQuery, Messages, SCAN_MAX};
 
@@ -48,7 +48,10 @@ fn messages(context: &Context, filter: &Filter, page: &Messages) -> Markup {
         [
             entry(context, pick, (&message.id, &message.source), message.last_error.as_deref()),
             state(message),
-            filter_link(context, "topic", Some(&message.topic)),
+            html! {
+                (filter_link(context, "topic", Some(&message.topic)))
+                (task(message.task.as_deref()))
+            },
             filter_link(context, "key", message.key.as_deref()),
             html! { (message.attempts) },
             or_dash(message.sent_at.map(time)),
