@@ -84,8 +84,8 @@ BEGIN
         RAISE invalid_parameter_value USING MESSAGE = 'max_rows must be between 1 and 1000';
     END IF;
 
-    IF with_bodies AND NOT (SELECT bool_and(has_column_privilege(caller, to_regclass(t.name), c.name, 'SELECT'))
-                              FROM (VALUES ('sendoff.outbox'), ('sendoff.outbox_delivery')) AS t (name),
+    IF with_bodies AND NOT (SELECT bool_and(has_column_privilege(caller, t.oid, c.name, 'SELECT'))
+                              FROM (VALUES (to_regclass('sendoff.outbox')), (to_regclass('sendoff.outbox_delivery'))) AS t (oid),
                                    (VALUES ('headers'), ('body')) AS c (name)) THEN
         RAISE insufficient_privilege USING MESSAGE =
             'reading bodies needs SELECT on the columns headers and body of the tables outbox and outbox_delivery';
@@ -1002,7 +1002,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
 END $$;
 PERFORM set_config('standard_conforming_strings', caller_strings, true);
 END;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (16, 'a5f96f3469fff48febb9bead8afdb700', 2);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (16, 'cfb03e40a9b62a1ea67b74376333c868', 2);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN

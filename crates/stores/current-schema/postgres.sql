@@ -3219,8 +3219,8 @@ BEGIN
         RAISE invalid_parameter_value USING MESSAGE = 'max_rows must be between 1 and 1000';
     END IF;
 
-    IF with_bodies AND NOT (SELECT bool_and(has_column_privilege(caller, to_regclass(t.name), c.name, 'SELECT'))
-                              FROM (VALUES ('sendoff.outbox'), ('sendoff.outbox_delivery')) AS t (name),
+    IF with_bodies AND NOT (SELECT bool_and(has_column_privilege(caller, t.oid, c.name, 'SELECT'))
+                              FROM (VALUES (to_regclass('sendoff.outbox')), (to_regclass('sendoff.outbox_delivery'))) AS t (oid),
                                    (VALUES ('headers'), ('body')) AS c (name)) THEN
         RAISE insufficient_privilege USING MESSAGE =
             'reading bodies needs SELECT on the columns headers and body of the tables outbox and outbox_delivery';

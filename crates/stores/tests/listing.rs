@@ -219,10 +219,40 @@ async fn check_patterns(store: &Store) {
     }
 }
 
+async fn check_that_moving_messages_are_not_missed(store: &Store) {
+    let deliveries = store.deliveries().unwrap();
+    let registry = Subscribers::one("mover", vec!["moves".parse().unwrap()]);
+    let all = ["1", "2", "3", "4", "5", "6"];
+    let messages = all.map(|id| Message::builder("shop", "moves").id(id).build().unwrap());
+    store.admin().send_all(&messages).await.unwrap();
+
+    let mut moving = filter(|filter| (filter.topic, filter.limit) = (Some("moves".into()), 2));
+    let mut next_page = async || {
+        let page = list_messages(store, &moving).await.unwrap();
+        moving.after = page.next;
+        Vec::from_iter(page.messages.into_iter().map(|message| message.id))
+    };
+    assert_eq!(next_page().await, ["6", "5"]);
+
+    for id in &all[..4] {
+        let seq = store.admin().find(id, None).await.unwrap()[0].seq.unwrap();
+        deliveries.fan_out(&registry, &[Original::new(seq, None)]).await.unwrap();
+    }
+    assert_eq!(next_page().await, ["4", "3"]);
+
+    let mut oldest = DeliveryFilter::first(2);
+    oldest.subscriber = Some("mover".into());
+    for row in deliveries.list(&oldest).await.unwrap() {
+        deliveries.update(&[Update::new(&row, Change::Complete)]).await.unwrap();
+    }
+    assert_eq!(next_page().await, ["2", "1"]);
+}
+
 async fn check_all(store: &Store) {
     check_filters(store).await;
     check_bodies(store).await;
     check_patterns(store).await;
+    check_that_moving_messages_are_not_missed(store).await;
 }
 
 async fn each_filter_finds_its_messages<S: Database>() {

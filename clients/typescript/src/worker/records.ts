@@ -1,6 +1,5 @@
 // What a drain reads and writes about deliveries. A worker leaves this to its relay.
 
-import { randomInt } from "node:crypto";
 import type { Dialect } from "../drivers/driver.js";
 import { toDate } from "../message-details.js";
 import { bindText, execute, type Operation, qualified, query, readText } from "../operation.js";
@@ -199,8 +198,9 @@ function outcomeSeq(dialect: Dialect): number | null {
   return dialect === "postgres" ? unusedSeq() : null;
 }
 
+/** It is below the seqs of workers, and rises with the time, which keeps a list in order. */
 function unusedSeq(): number {
-  return -randomInt(1, 2 ** 48);
+  return Math.round((performance.timeOrigin + performance.now()) * 1000) - Number.MAX_SAFE_INTEGER;
 }
 
 function* hasPrivilege(dialect: Dialect, privilege: Privilege, table: string): Operation<boolean> {

@@ -259,7 +259,7 @@ impl Answer {
         let error = self.error.as_deref().unwrap_or("the handler failed");
         // Clients of version 1 remove the values themselves.
         let cleaned = (start.protocol > 1 && self.error.is_some()).then(|| {
-            worker::without_values(error, deliveries.iter().map(|one| &one.message.body()[..]))
+            worker::without_message_values(error, deliveries.iter().map(|one| &one.message))
         });
         let error = cleaned.as_deref().unwrap_or(error);
         // A wait that was computed from a date may be fractional or negative.

@@ -253,13 +253,13 @@ fn any_text_passes_the_pipes() {
 fn a_bad_start_gets_one_error_line() {
     let folder = Folder::with_store();
     let mut newer = start(&json!({}));
-    newer["protocol"] = 5.into();
+    newer["protocol"] = 6.into();
     for (line, expected) in [
         ("{\"secret\n".to_owned(), "malformed"),
         (json!({ "type": "stop" }).to_string(), "the first line"),
-        (newer.to_string(), "protocol 5"),
-        (r#"{"type": "start", "protocol": 2, "protocol": 5}"#.to_owned(), "protocol 5"),
-        (format!("\n \r\n{newer}"), "protocol 5"),
+        (newer.to_string(), "protocol 6"),
+        (r#"{"type": "start", "protocol": 2, "protocol": 6}"#.to_owned(), "protocol 6"),
+        (format!("\n \r\n{newer}"), "protocol 6"),
         (start(&json!({ "batch_max": 1.5 })).to_string(), "batch_max: invalid type"),
         (start(&json!({ "name": "a.b" })).to_string(), "name must be"),
         (start(&json!({ "topics": [] })).to_string(), "needs a topic"),

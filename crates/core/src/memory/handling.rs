@@ -66,8 +66,10 @@ impl HandlingStore for MemoryDeliveries {
             if page.messages.len() >= filter.limit as usize
                 || bytes >= HandlingFilter::BODY_BYTES_MAX
             {
-                next[part] = next[part].max(seq + 1);
-                continue;
+                // Messages may yet move into the later parts, so those keep their positions.
+                next[part] = seq + 1;
+                next[part + 1..].copy_from_slice(&positions[part + 1..]);
+                break;
             }
 
             let details = with_content(details, filter.with_bodies);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::sync::{Semaphore, watch};
 
-use super::values::without_values;
+use super::values::without_message_values;
 use super::write_turns::WriteTurns;
 use crate::barrier::{self, Json};
 use crate::consumer::{DeliveryClaim, HandlerError, Handling};
@@ -163,7 +163,7 @@ pub(super) fn classify(error: &HandlerError, message: &Message) -> PublishError 
         (None, None) => PublishClass::Failed,
     };
     let text = error.to_string();
-    let shown = without_values(&text, [&message.body()[..]]);
+    let shown = without_message_values(&text, [message]);
     let failure = match error.is_undecodable() {
         true => PublishError::undecodable(shown),
         false => PublishError::new(class, shown),

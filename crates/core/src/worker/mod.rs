@@ -66,6 +66,8 @@ pub use message_status::{count_messages, list_messages, message_details, message
 pub use registry::{remove_subscriber, remove_subscriber_with, subscribers};
 pub use subscriber::Subscriber;
 pub use ticks::{run_now, run_tick};
+#[doc(hidden)]
+pub use values::without_message_values;
 pub use values::without_values;
 
 use self::handler::Around;

@@ -1,5 +1,8 @@
 //! Removes a message's values from its handler's error, which every operator can read.
 
+use crate::message::Message;
+use crate::store::task_name;
+
 const CAUSED_BY: &str = "; caused by ";
 /// More than a stored error holds.
 const LINE_BYTES_MAX: usize = 2 << 10;
@@ -30,13 +33,36 @@ const NAMING: [&str; 11] = [
 /// A [`Handler`](super::Handler) that runs code elsewhere should pass that code's errors through this.
 #[must_use]
 pub fn without_values<'a>(error: &str, bodies: impl IntoIterator<Item = &'a [u8]>) -> String {
+    without_values_but_names(error, bodies.into_iter().map(|body| (body, None)))
+}
+
+/// Like [`without_values`], but keeps the name of a message's task, which operators see anyway.
+#[doc(hidden)]
+#[must_use]
+pub fn without_message_values<'a>(
+    error: &str,
+    messages: impl IntoIterator<Item = &'a Message>,
+) -> String {
+    let bodies =
+        messages.into_iter().map(|one| (&one.body()[..], one.headers().get(task_name::HEADER)));
+    without_values_but_names(error, bodies)
+}
+
+fn without_values_but_names<'a>(
+    error: &str,
+    bodies: impl Iterator<Item = (&'a [u8], Option<&'a str>)>,
+) -> String {
     let line =
         Vec::from_iter(first_line(error).split(CAUSED_BY).map(without_quoted)).join(CAUSED_BY);
     let line = &line[..line.floor_char_boundary(LINE_BYTES_MAX)];
     let mut is_value = vec![false; line.len()];
-    for body in bodies {
+    for (body, name) in bodies {
         let body = String::from_utf8_lossy(&body[..body.len().min(BODY_BYTES_MAX)]);
-        for_each_value(&body, &mut |value| mark(line, first_line(value).trim_end(), &mut is_value));
+        for_each_value(&body, &mut |value| {
+            if Some(value) != name {
+                mark(line, first_line(value).trim_end(), &mut is_value);
+            }
+        });
     }
     let mut shown = String::new();
     for (at, character) in line.char_indices() {
@@ -166,5 +192,16 @@ mod tests {
             let body = format!(r#"[{}"ada"]"#, " ".repeat(padding));
             assert_eq!(without_values("no ada", [body.as_bytes()]), expected);
         }
+    }
+
+    #[test]
+    fn only_a_tasks_name_is_kept() {
+        let message = Message::builder("shop", "tasks")
+            .body(r#"{"task": "jobs.resize", "args": ["secret"]}"#);
+        let error = "jobs.resize failed on secret";
+
+        let named = message.clone().header(task_name::HEADER, "jobs.resize").build().unwrap();
+        assert_eq!(without_message_values(error, [&named]), "jobs.resize failed on ...");
+        assert_eq!(without_message_values(error, [&message.build().unwrap()]), "... failed on ...");
     }
 }

@@ -69,11 +69,8 @@ impl BlockingAbort<Rusqlite> for Savepoint<'_> {
     }
 }
 
-/// A transaction that has read cannot wait for the write lock, so an abort takes that lock first.
-const LOCK_FOR_WRITING: &str = "DELETE FROM sendoff_outbox_abort WHERE false";
-
 fn abort(transaction: &Connection, source: &str, id: &str) -> Result<bool, rusqlite::Error> {
-    transaction.execute(LOCK_FOR_WRITING, [])?;
+    transaction.execute(sql::action::LOCK_FOR_WRITING, [])?;
     let find = application::find_abortable(Dialect::Sqlite, source, id);
     let found = value::query(transaction, &find.text, values(&find))?;
 
@@ -151,7 +148,7 @@ mod with_sqlx {
     use sendoff_core::store::delivery::BatchMember;
     use sqlx::{Acquire, Row, Sqlite, SqliteConnection};
 
-    use super::{Dialect, LOCK_FOR_WRITING, application, sql};
+    use super::{Dialect, application, sql};
     use crate::sql::value::{Fields, Value};
     use crate::sqlite::delivery::sqlx_query;
 
@@ -194,7 +191,7 @@ mod with_sqlx {
 
     impl Abort<Sqlx09> for sqlx::Transaction<'_, Sqlite> {
         async fn abort_message(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
-            sqlx::query(LOCK_FOR_WRITING).execute(&mut **self).await?;
+            sqlx::query(sql::action::LOCK_FOR_WRITING).execute(&mut **self).await?;
             let find = application::find_abortable(Dialect::Sqlite, source, id);
             let found = sqlx_query(find).fetch_all(&mut **self).await?;
 

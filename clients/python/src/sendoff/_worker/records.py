@@ -1,7 +1,7 @@
 """What a drain reads and writes about deliveries. A worker leaves this to its relay."""
 
 import json
-import secrets
+import time
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Literal, NamedTuple
@@ -171,8 +171,11 @@ async def delete_message(db: Database, seq: int) -> None:
 
 
 def _unused_seq() -> int:
-    """Workers take the next seq, and would wait for a test's transaction that has taken it too."""
-    return -1 - secrets.randbits(52)
+    """Workers take the next seq, and would wait for a test's transaction that has taken it too.
+
+    These seqs are below theirs, and rise with the time, which keeps a list in order.
+    """
+    return time.time_ns() - 2**63
 
 
 def _delivery_time(db: Database) -> str:

@@ -129,6 +129,9 @@ impl HandlingFilter {
     pub const SEARCHED_MAX: u32 = 10_000;
     /// A page ends with the message that brings its headers and bodies to this size.
     pub const BODY_BYTES_MAX: usize = 16 << 20;
+    /// Where a list starts in each part. It is the largest number that a cursor can have.
+    #[doc(hidden)]
+    pub const FIRST_POSITION: i64 = 999_999_999_999_999_999;
 
     pub(crate) fn check(&self) -> Result<()> {
         let is_storable =
@@ -151,7 +154,7 @@ impl HandlingFilter {
 
     /// The seqs below which the list continues in the outbox, the deliveries and the outcomes.
     pub(crate) fn positions(&self) -> Option<[i64; 3]> {
-        let Some(after) = &self.after else { return Some([i64::MAX; 3]) };
+        let Some(after) = &self.after else { return Some([Self::FIRST_POSITION; 3]) };
 
         let parse = |text: &str| {
             text.parse().ok().filter(|seq: &i64| seq.to_string() == text && text.len() <= 18)

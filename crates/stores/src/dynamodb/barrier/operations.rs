@@ -23,7 +23,7 @@ impl Ledger<'_> {
         if let Err(refusal) = check_size(plan) {
             return Ok(Err(refusal));
         }
-        plain::create(self, plan).await
+        Box::pin(plain::create(self, plan)).await
     }
 
     pub(in crate::dynamodb) async fn ack(
@@ -33,7 +33,7 @@ impl Ledger<'_> {
         if self.is_being_sent(&batch.id).await? {
             return Ok(busy());
         }
-        let answer = plain::ack(self, batch).await?;
+        let answer = Box::pin(plain::ack(self, batch)).await?;
         let index = self.draft(&batch.id).await?;
         let is_counted = index.is_some_and(|index| self.drafts[index].remaining.is_some());
         Ok(answer.map(|mut acked| {
@@ -59,7 +59,7 @@ impl Ledger<'_> {
             _ => CountsNeeded::AnyLeft,
         };
         let before = std::mem::replace(&mut self.counts_needed, counts_needed);
-        let answer = plain::change(self, id, change).await;
+        let answer = Box::pin(plain::change(self, id, change)).await;
         self.counts_needed = before;
         answer
     }
@@ -70,7 +70,7 @@ impl Ledger<'_> {
         task: &InternalTask,
     ) -> Result<Option<(AckBatch, Vec<MemberAnswer>)>> {
         self.counts_needed = CountsNeeded::Counts;
-        plain::run(self, task).await
+        Box::pin(plain::run(self, task)).await
     }
 
     /// Returns whether another call holds the barrier's dispatch claim.

@@ -179,7 +179,8 @@ macro_rules! stuck_rows {
     };
 }
 
-/// The state of outbox row `o`, as `Place::as_str` names it.
+/// The state of outbox row `o`, as `Place::as_str` names it. A row that was parked resumes with a retry
+/// time, although it may never have failed.
 macro_rules! place {
     () => {
         "CASE WHEN o.seq IS NULL THEN 'gone' WHEN o.quarantined_at IS NOT NULL THEN 'quarantined' \
@@ -187,6 +188,7 @@ macro_rules! place {
               WHEN o.parked IN (SELECT 'pause:' || p.kind || ':' || p.name FROM sendoff.pause p) \
               THEN 'paused' \
               WHEN o.parked IS NOT NULL THEN 'postponed' \
+              WHEN o.retry_at IS NOT NULL AND o.attempts = 0 AND o.last_error IS NULL THEN 'ready' \
               WHEN o.retry_at IS NOT NULL THEN 'retrying' \
               WHEN o.due_at > now() THEN 'due_later' ELSE 'ready' END"
     };
@@ -333,8 +335,8 @@ pub(super) use retention::{
     RESEND, RETAINED, RETAINED_NEWEST, RETENTION, RETENTION_WRITE, ROTATE_PARTITIONS, SWEEP_RESENT,
 };
 pub(super) use roles::{
-    ACKER, CONSUMER, COORDINATOR, EMITTER, GUARD_BARRIERS, HOST, OPERATOR, OUR_OBJECTS, RELAY,
-    RESET_RELAY, RESET_ROLE, ROLES_RIGHTS, UNGUARD_BARRIERS, UNGUARDED_WRITERS, WRITER,
+    ACKER, CANCELLER, CONSUMER, COORDINATOR, EMITTER, GUARD_BARRIERS, HOST, OPERATOR, OUR_OBJECTS,
+    RELAY, RESET_RELAY, RESET_ROLE, ROLES_RIGHTS, UNGUARD_BARRIERS, UNGUARDED_WRITERS, WRITER,
 };
 pub(super) use schema::{
     SCHEMA_CHANGED, SCHEMA_EXISTS, SCHEMA_MISSING, SCHEMA_RECORD, SCHEMA_USABLE, SCHEMA_VERSION,

@@ -2,9 +2,8 @@
 
 use sendoff_core::store::delivery::{BatchMember, Follower, Followers};
 
-use super::application::record;
 use super::dialect::Sql;
-use super::read::{MAY_BE_MEMBER, in_inbox, integer, number, text};
+use super::read::{MAY_BE_MEMBER, aborted_at, in_inbox, integer, number, text};
 use crate::sql::value::Fields;
 
 /// Bounds the size of a read. A delivery that may be a member and has longer headers is not fresh.
@@ -21,7 +20,7 @@ pub(super) fn query(sql: &Sql, line: i64, after: i64, rows_max: usize) -> String
                 {}, f.source, f.id, CASE WHEN {is_short} AND {may_be_member} THEN f.headers END
            FROM {} LIMIT {}",
         in_inbox("f"),
-        record::aborted_at("f", "f.sent_at"),
+        aborted_at("f", "f.sent_at"),
         sql.last_in_line("l.seq", &line),
         sql.in_order("line", &line, &sql.integer(after), ""),
         sql.count(rows_max),

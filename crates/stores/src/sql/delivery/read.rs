@@ -7,7 +7,6 @@ use sendoff_core::store::delivery::{
 };
 use sendoff_core::time::Timestamp;
 
-use super::application::record;
 use super::dialect::{Dialect, Param, Sql};
 use super::{floor, row};
 use crate::sql::value::Fields;
@@ -104,9 +103,16 @@ pub(super) fn in_inbox(delivery: &str) -> String {
     )
 }
 
+/// When the message with this alias and time was aborted, if it was.
+pub(super) fn aborted_at(alias: &str, sent_at: &str) -> String {
+    format!(
+        "(SELECT a.requested_at FROM sendoff_outbox_abort a WHERE a.id = {alias}.id AND a.source = {alias}.source AND a.sent_at = {sent_at})"
+    )
+}
+
 /// Null unless the message of the delivery `d` was aborted. Its give-up delivery runs regardless.
 pub(super) fn is_aborted() -> String {
-    format!("CASE WHEN d.give_up IS NULL THEN {} END", record::aborted_at("d", "d.sent_at"))
+    format!("CASE WHEN d.give_up IS NULL THEN {} END", aborted_at("d", "d.sent_at"))
 }
 
 pub(super) fn claimed(sql: &Sql, claim: i64) -> String {

@@ -78,3 +78,6 @@ pub(in crate::sqlite) const FAILURES: &str = "SELECT failures FROM sendoff_outbo
 
 pub(in crate::sqlite) const RECORD_FAILURE: &str = "UPDATE sendoff_outbox
     SET attempts = max(attempts, ?2), failures = ?3, last_response = ?4 WHERE seq = ?1";
+
+/// A transaction that has read cannot wait for the write lock, so an abort takes that lock first.
+pub(in crate::sqlite) const LOCK_FOR_WRITING: &str = "DELETE FROM sendoff_outbox_abort WHERE false";

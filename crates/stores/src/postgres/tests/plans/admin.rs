@@ -50,7 +50,7 @@ async fn fill(client: &Client) {
     let insert = "ALTER TABLE sendoff.outbox SET (autovacuum_enabled = off); \
         INSERT INTO sendoff.pause (kind, name) VALUES ('topic', 't'); \
         INSERT INTO sendoff.outbox \
-            (id, source, topic, key, held, due_at, retry_at, parked, quarantined_at, quarantine_reason) \
+            (id, source, topic, key, held, due_at, retry_at, parked, quarantined_at, quarantine_reason, attempts) \
         SELECT kind || '-' || n, 'test', 't', \
                CASE WHEN kind = 'held' THEN 'bad' ELSE kind END || n, kind = 'held', \
                CASE kind WHEN 'later' THEN now() + interval '1 day' WHEN 'due' THEN now() END, \
@@ -58,7 +58,7 @@ async fn fill(client: &Client) {
                     WHEN kind IN ('paused', 'postponed') THEN 'infinity' END, \
                CASE kind WHEN 'paused' THEN 'pause:topic:t' WHEN 'postponed' THEN 'target:mail' END, \
                CASE kind WHEN 'bad' THEN now() END, \
-               CASE kind WHEN 'bad' THEN 'permanent' END \
+               CASE kind WHEN 'bad' THEN 'permanent' END, (kind = 'retry')::integer \
           FROM unnest('{later,paused,postponed,due,ready,retry,bad,held}'::text[]) \
                WITH ORDINALITY AS k (kind, place), generate_series(1, 6000) AS n ORDER BY place, n";
     client.batch_execute(insert).await.unwrap();

@@ -29,12 +29,8 @@ pub(super) fn list(sql: &Sql, filter: &Filter, page: &Page) -> String {
         format!("CASE WHEN {with_bodies} AND {is_within_limit} THEN {} ELSE 0 END", size(sql));
     let is_listed = format!("{is_within_limit} AND c.bytes < {}", HandlingFilter::BODY_BYTES_MAX);
 
-    // For `max`, MariaDB would read the whole window again at each row.
-    let positions = [OUTBOX, DELIVERIES, OUTCOMES].map(|part| {
-        let position =
-            format!("CASE WHEN c.part = {part} AND NOT ({is_listed}) THEN c.seq + 1 ELSE 0 END");
-        format!("first_value({position}) OVER (ORDER BY {position} DESC)")
-    });
+    let positions =
+        [OUTBOX, DELIVERIES, OUTCOMES].map(|part| next_position(sql, page, part, &is_listed));
     let next = match sql.dialect {
         Dialect::Postgres | Dialect::MySql => {
             format!("concat_ws('-', {})", positions.join(",\n        "))
@@ -72,6 +68,26 @@ ORDER BY c.place
     )
 }
 
+/// A part that the page did not reach keeps its position, because messages may yet move into it from an earlier part.
+fn next_position(sql: &Sql, page: &Page, part: u8, is_listed: &str) -> String {
+    // For `max`, MariaDB would read the whole window again at each row.
+    let max_of_unlisted = |condition: &str, value: &str| {
+        let value = format!("CASE WHEN {condition} AND NOT ({is_listed}) THEN {value} ELSE 0 END");
+        format!("first_value({value}) OVER (ORDER BY {value} DESC)")
+    };
+
+    let after_page = max_of_unlisted(&format!("c.part = {part}"), "c.seq + 1");
+    if part == OUTBOX {
+        return after_page;
+    }
+
+    let was_full_before = max_of_unlisted(&format!("c.part < {part} AND c.stops = 0"), "1");
+    format!(
+        "CASE WHEN {was_full_before} = 1 THEN {} ELSE {after_page} END",
+        position(sql, &page.after, part)
+    )
+}
+
 fn matches_and_stop(sql: &Sql, scan: &Scan, filter: &Filter, page: &Page) -> String {
     let Page { state, after, .. } = page;
     let states = Vec::from_iter(scan.states.iter().map(|state| format!("'{state}'"))).join(", ");
@@ -106,7 +122,7 @@ fn position(sql: &Sql, after: &str, part: u8) -> String {
             format!("json_extract('[' || replace({after}, '-', ',') || ']', '$[{}]')", part - 1)
         }
     };
-    format!("coalesce({stored}, {})", i64::MAX)
+    format!("coalesce({stored}, {})", HandlingFilter::FIRST_POSITION)
 }
 
 /// The size of the headers and body of the row `c`.

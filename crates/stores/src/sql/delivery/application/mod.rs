@@ -7,7 +7,7 @@
 mod copies;
 mod details;
 mod list;
-pub(super) mod record;
+mod record;
 mod scans;
 pub(super) mod status;
 mod topics;

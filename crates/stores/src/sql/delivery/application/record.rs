@@ -6,6 +6,7 @@ use sendoff_core::store::delivery::HandlingState;
 
 use crate::sql::delivery::dialect::{Dialect, Sql};
 use crate::sql::delivery::fan_out;
+use crate::sql::delivery::read::aborted_at;
 
 pub(super) const OUTBOX: u8 = 1;
 pub(super) const DELIVERIES: u8 = 2;
@@ -116,13 +117,6 @@ pub(super) fn delivery_time(sql: &Sql) -> String {
         "CASE WHEN o.due_at > o.created_at THEN {} ELSE {} END",
         sql.due_time(),
         sql.time("o.created_at")
-    )
-}
-
-/// When the message with this alias and time was aborted, if it was.
-pub(in crate::sql::delivery) fn aborted_at(alias: &str, sent_at: &str) -> String {
-    format!(
-        "(SELECT a.requested_at FROM sendoff_outbox_abort a WHERE a.id = {alias}.id AND a.source = {alias}.source AND a.sent_at = {sent_at})"
     )
 }
 
