@@ -10,9 +10,10 @@ use sendoff_core::barrier::{BarrierTransaction, Barriers, PlanBuilder};
 use sendoff_core::consumer::{DeliveryClaim, Handled, HandlerError, StepError};
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::memory::MemoryStore;
+use sendoff_core::outbox::{Abort, Transaction};
 use sendoff_core::store::delivery::{DeliveryFilter, DeliveryStore};
 use sendoff_core::time::Clock;
-use sendoff_core::{Inbox, Message};
+use sendoff_core::{Inbox, Message, Outbox};
 use sendoff_stores::mysql::{self, MySqlOptions, MySqlStore};
 use sendoff_stores::postgres::{self, PostgresOptions, PostgresStore, SchemaName};
 use sendoff_stores::sqlite::{self, SqliteOptions, SqliteStore};
@@ -20,6 +21,7 @@ use sqlx::pool::PoolOptions;
 use tempfile::TempDir;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 
 use crate::simulated::SimulatedSqlite;
 
@@ -144,6 +146,38 @@ impl Database {
         }
     }
 
+    /// Aborts a message in a transaction that then stays open for a while. Returns whether it was found.
+    /// As the manual asks, it repeats a transaction that met a conflict.
+    pub(crate) async fn abort(
+        &self,
+        source: &str,
+        id: &str,
+        open_for: Duration,
+        commits: bool,
+    ) -> bool {
+        let request = AbortRequest { outbox: Outbox::new(source), id, open_for, commits };
+
+        let mut tries = 0;
+        loop {
+            let result = match self {
+                Self::Memory(memory) => return request.run(memory.begin()).await.unwrap(),
+                Self::SimulatedSqlite(sqlite) => return sqlite.abort(&request.outbox, id, commits),
+                Self::Postgres(_, pool) => request.run(pool.begin().await.unwrap()).await,
+                Self::MySql(_, pool) => request.run(pool.begin().await.unwrap()).await,
+                Self::Sqlite(_, pool) => request.run(pool.begin().await.unwrap()).await,
+            };
+            match result {
+                Err(error) if tries < 10 && is_conflict(&error) => tries += 1,
+                result => return result.unwrap(),
+            }
+        }
+    }
+
+    /// Whether a handler's transaction can store its result.
+    pub(crate) fn commits_results(&self) -> bool {
+        !matches!(self, Self::Memory(_))
+    }
+
     /// In one transaction, admits the message to the inbox, makes the writes and checks the claim.
     pub(crate) async fn transact(
         &self,
@@ -179,6 +213,33 @@ impl Database {
             None => step.handle(consumer, message).await,
         }
     }
+}
+
+struct AbortRequest<'a> {
+    outbox: Outbox,
+    id: &'a str,
+    open_for: Duration,
+    commits: bool,
+}
+
+impl AbortRequest<'_> {
+    async fn run<D, T: Abort<D>>(&self, mut transaction: T) -> Result<bool, T::Error> {
+        let is_found = self.outbox.abort(&mut transaction, self.id).await?;
+        if !self.open_for.is_zero() {
+            sleep(self.open_for).await;
+        }
+
+        if self.commits {
+            Transaction::commit(transaction).await?;
+        }
+        Ok(is_found)
+    }
+}
+
+/// A deadlock on MySQL or PostgreSQL, or a long wait for SQLite's write lock.
+fn is_conflict(error: &sqlx::Error) -> bool {
+    let code = error.as_database_error().and_then(|error| error.code());
+    matches!(code.as_deref(), Some("40001" | "40P01" | "5"))
 }
 
 async fn in_memory(

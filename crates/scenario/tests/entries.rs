@@ -52,6 +52,7 @@ entries! {
         Latest "latest",
         Wait "wait" "waitMs",
         OnGiveUp "on_give_up" "on_give_up_with_handler" "onGiveUp",
+        DiscardAfter "discard_after" "discardAfterMs",
     }
 
     /// A property of the whole installation.
@@ -66,6 +67,8 @@ entries! {
         SlowLink,
         ReturnsAtSignal,
         ThrowsAtSignal,
+        /// Most calls of a handler set a result, whether or not they then succeed.
+        Results,
     }
 
     /// What happens between a broker and its subscriber.
@@ -155,7 +158,7 @@ entries! {
         Always,
     }
 
-    /// An operator's command.
+    /// An operator's command, or the application's.
     Command {
         Retry "messages/retry",
         Quarantine "messages/quarantine",
@@ -180,6 +183,36 @@ entries! {
         RetryBatch "barriers/{id}/retry",
         CancelBatch "barriers/{id}/cancel",
         AbortBatch "barriers/{id}/abort",
+        Abort,
+        AbortAndRollBack,
+    }
+
+    /// The state or kind of a message that the application aborts.
+    Victim {
+        Delayed,
+        InOutbox,
+        BehindKey,
+        Paused,
+        Retrying,
+        Quarantined,
+        Running,
+        Ended,
+        Unknown,
+        Member,
+        Tick,
+        /// A subscriber has taken it from the broker.
+        Record,
+        /// Its subscriber has `latest`.
+        Update,
+    }
+
+    /// What happens only if several entries meet at the right moment.
+    Effect {
+        ResultInTransaction,
+        ResultWithoutTransaction,
+        SuccessAfterAbort,
+        FailureAfterAbort,
+        Expiry,
     }
 
     /// What happens to the installation.

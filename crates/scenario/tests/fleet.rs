@@ -221,7 +221,11 @@ impl Host {
     fn worker(&self) -> Worker {
         let world = &self.world;
         let store = world.database.open();
-        let link = Arc::new(Link { world: world.clone(), store: store.deliveries().unwrap() });
+        let link = Arc::new(Link {
+            world: world.clone(),
+            store: store.deliveries().unwrap(),
+            process: self.process,
+        });
         let settings = RelaySettings {
             lease: world.lease(),
             publish_timeout: world.lease() * 9 / 10,
@@ -292,6 +296,9 @@ impl Host {
                 Setting::Latest => subscriber.latest(),
                 Setting::Wait => subscriber.wait(time),
                 Setting::OnGiveUp => subscriber.on_give_up_with_handler(model(true)),
+                Setting::DiscardAfter => {
+                    subscriber.discard_after(self.world.discard_after(definition).unwrap())
+                }
             };
         }
         subscriber

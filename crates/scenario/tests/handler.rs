@@ -2,14 +2,16 @@
 //!
 //! It works first, and then commits a short transaction. So a slow handler does not keep SQLite's write lock.
 
+use std::future::poll_fn;
 use std::ops::Range;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff_core::PublishError;
-use sendoff_core::barrier::Continuation;
-use sendoff_core::consumer::Handled;
+use sendoff_core::barrier::{Continuation, Json};
+use sendoff_core::consumer::{DeliveryClaim, Handled};
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::publisher::PublishClass;
 use sendoff_core::schedule::Tick;
@@ -18,7 +20,7 @@ use sendoff_core::worker::{Delivery, Handler, Outcome};
 use tokio::time::sleep;
 
 use crate::database::is_held;
-use crate::entries::{Conduct, Extent, Fault, Feature, Setting};
+use crate::entries::{Conduct, Effect, Extent, Fault, Feature, Setting};
 use crate::fleet::{Host, Life};
 use crate::ledger::{Call, Job, Ledger, NEVER};
 use crate::scenario::{Definition, KEYS};
@@ -46,6 +48,14 @@ struct Assignment<'a> {
 impl Assignment<'_> {
     fn record(&self, change: impl FnMut(&mut Call)) {
         self.world.ledger().calls[self.calls.clone()].iter_mut().for_each(change);
+    }
+
+    /// Whether a message has got the signal of its own abort, as opposed to its batch's.
+    fn has_aborted_message(&self) -> bool {
+        let ledger = self.world.ledger();
+        let is_aborted =
+            |call: &Call| call.is_signalled && ledger.aborts_of(&call.job.id).count() > 0;
+        ledger.calls[self.calls.clone()].iter().any(is_aborted)
     }
 }
 
@@ -86,24 +96,40 @@ impl Handler for Model {
     ) -> Outcome {
         let world = &self.host.world;
         let (assignment, planned) = self.begin(&deliveries, timeout);
+        self.set_results(&assignment, &deliveries, planned);
         let conduct = self.work(&deliveries, planned, timeout).await;
 
         let now = world.ledger().now();
-        let is_signalled = deliveries.iter().any(Delivery::is_aborted);
+        let mut signals = Vec::from_iter(deliveries.iter().map(Delivery::is_aborted)).into_iter();
         let kept_claim = is_held(&*world.store.deliveries().unwrap(), &deliveries[0].claim).await;
         assignment.record(|call| {
             call.conduct = conduct;
             call.worked_until = now;
-            call.is_signalled = is_signalled;
+            call.is_signalled = signals.next().unwrap();
             call.kept_claim = kept_claim;
         });
         if let Some(failure) = self.failure(conduct).await {
+            if assignment.has_aborted_message() {
+                world.ledger().reach(Effect::FailureAfterAbort);
+            }
             return failure;
         }
+        assignment.record(|call| call.has_tried_to_commit = true);
 
         // A commit outlives a kill in a task of its own, so the ledger always learns its result.
-        let commits = commit(world.clone(), consumer.clone(), deliveries, assignment.calls.clone());
-        match tokio::spawn(commits).await.unwrap() {
+        let commits = commit(
+            world.clone(),
+            consumer.clone(),
+            deliveries,
+            assignment.calls.clone(),
+            self.holds_transaction(),
+        );
+        let handled = tokio::spawn(commits).await.unwrap();
+        if handled.is_some() && assignment.has_aborted_message() {
+            world.ledger().reach(Effect::SuccessAfterAbort);
+        }
+
+        match handled {
             Some(Handled::First) if conduct != Conduct::FindsDuplicate => Outcome::Applied,
             Some(_) => Outcome::Duplicate,
             None => {
@@ -133,6 +159,10 @@ impl Model {
             let job = Job::new(&subscriber, message.id());
             let now = ledger.note(format!("{job} starts attempt {attempt} on worker {process}"));
             ledger.inspect_body(message);
+
+            let claim = ledger.claims.iter().rfind(|claim| {
+                claim.seq == delivery.claim.seq && claim.token == Some(delivery.claim.token)
+            });
             let call = Call {
                 job,
                 topic: message.topic().to_owned(),
@@ -140,6 +170,9 @@ impl Model {
                 tick: Tick::of(message).ok(),
                 batch: delivery.batch().map(str::to_owned),
                 epoch: Continuation::parse(message.body()).ok().map(|parsed| parsed.epoch),
+                sent_at: delivery.sent_at,
+                seq: delivery.claim.seq,
+                claimed_at: claim.unwrap().at,
                 attempt: *attempt,
                 is_last_attempt: delivery.is_last_attempt,
                 process: *process,
@@ -148,7 +181,10 @@ impl Model {
                 worked_until: now,
                 conduct: Conduct::Abandons,
                 kept_claim: false,
+                has_tried_to_commit: false,
                 is_applied: false,
+                result: None,
+                commits_result: self.holds_transaction() && world.database.commits_results(),
                 is_signalled: false,
                 is_overdue: false,
             };
@@ -160,6 +196,23 @@ impl Model {
         self.definition.settings.keys().for_each(|setting| ledger.reach(*setting));
         let overdue_after = self.waits_for_handler().then_some(timeout);
         (Assignment { world, calls, overdue_after }, conduct)
+    }
+
+    /// Each call has another result, so one that a failed attempt has left behind shows.
+    fn set_results(&self, assignment: &Assignment<'_>, deliveries: &[Delivery], conduct: Conduct) {
+        // A handler whose message is in the inbox is never called.
+        if !self.host.world.scenario.has(Feature::Results) || conduct == Conduct::FindsDuplicate {
+            return;
+        }
+
+        let mut ledger = self.host.world.ledger();
+        for (delivery, place) in deliveries.iter().zip(assignment.calls.clone()) {
+            if fastrand::u8(..4) > 0 {
+                let result = format!(r#"{{"call":{place},"text":"'é\\"}}"#);
+                delivery.set_result(Json::parse(&result).unwrap()).unwrap();
+                ledger.calls[place].result = Some(result);
+            }
+        }
     }
 
     fn choose(&self, ledger: &mut Ledger, call: &Call) -> Conduct {
@@ -195,16 +248,19 @@ impl Model {
             Conduct::Hangs => timeout,
             // The worker repeats an abandoned call at once.
             Conduct::Abandons => world.beats(1),
+            _ if world.scenario.is_crowded() => {
+                world.beats(fastrand::choice([2, 20]).unwrap()) / 1_000
+            }
             _ => world.beats(fastrand::choice([2, 20, 200]).unwrap()) / 1_000,
         };
-        let throws = world.scenario.has(Feature::ThrowsAtSignal);
-        let heeds_signal = throws || world.scenario.has(Feature::ReturnsAtSignal);
+        let returns = world.scenario.has(Feature::ReturnsAtSignal);
+        let throws = world.scenario.has(Feature::ThrowsAtSignal) && (!returns || fastrand::bool());
         let mut is_healed = world.is_healed.subscribe();
 
         let conduct = tokio::select! {
             biased;
             () = self.host.crashed() => return Conduct::Crashes,
-            () = deliveries[0].aborted(), if heeds_signal => {
+            () = any_signal(deliveries), if throws || returns => {
                 if throws { Conduct::Fails } else { Conduct::Succeeds }
             }
             _ = is_healed.changed() => conduct,
@@ -246,24 +302,41 @@ impl Model {
     }
 }
 
+async fn any_signal(deliveries: &[Delivery]) {
+    let mut signals = Vec::from_iter(deliveries.iter().map(|one| Box::pin(one.aborted())));
+
+    poll_fn(|context| {
+        let has_come = signals.iter_mut().any(|signal| signal.as_mut().poll(context).is_ready());
+        if has_come { Poll::Ready(()) } else { Poll::Pending }
+    })
+    .await;
+}
+
 /// Returns `None` if a transaction fails, and `Repeat` if the inbox had every message.
 async fn commit(
     world: Arc<World>,
     consumer: ConsumerName,
     deliveries: Vec<Delivery>,
     calls: Range<usize>,
+    holds_transaction: bool,
 ) -> Option<Handled> {
     let mut handled = Handled::Repeat;
 
-    for (Delivery { message, claim, .. }, place) in deliveries.iter().zip(calls) {
+    for (delivery, place) in deliveries.iter().zip(calls) {
+        let Delivery { message, claim, .. } = delivery;
         let job = world.ledger().calls[place].job.clone();
         let additions = Additions::of(&world, &job);
         let writes = additions.writes.clone();
 
+        // A handler without a transaction leaves its result to the worker, so this claim has none.
+        let mut bare_claim = DeliveryClaim::new(claim.seq, claim.token);
+        bare_claim.isolation = claim.isolation;
+        let claim = if holds_transaction { claim } else { &bare_claim };
+
         match world.database.transact(&consumer, message, Some(claim), writes).await {
             Ok(Handled::First) => {
                 handled = Handled::First;
-                world.ledger().calls[place].is_applied = true;
+                record_success(&mut world.ledger(), place, holds_transaction);
                 additions.record(&world);
             }
             Ok(Handled::Repeat) => {}
@@ -274,4 +347,16 @@ async fn commit(
         }
     }
     Some(handled)
+}
+
+fn record_success(ledger: &mut Ledger, place: usize, holds_transaction: bool) {
+    ledger.calls[place].is_applied = true;
+
+    if ledger.calls[place].result.is_some() {
+        ledger.reach(if holds_transaction {
+            Effect::ResultInTransaction
+        } else {
+            Effect::ResultWithoutTransaction
+        });
+    }
 }

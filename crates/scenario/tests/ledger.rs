@@ -8,11 +8,14 @@ use sendoff_core::Message;
 use sendoff_core::schedule::Tick;
 use sendoff_core::store::delivery::{EndedDelivery, GiveUp};
 use sendoff_core::store::{PauseScope, QuarantinedMessage};
+use sendoff_core::time::Timestamp;
 use tokio::time::Instant;
 
 use crate::body;
+use crate::details::{Census, Detail};
 use crate::entries::{Command, Conduct, Entry, Fault, Plan};
-use crate::view::View;
+use crate::scenario::REMOTE;
+use crate::view::{Row, View};
 
 /// The time since the start. No two events have the same moment.
 pub(crate) type Moment = Duration;
@@ -43,6 +46,7 @@ pub(crate) struct Ledger {
     /// The messages that arrived with another body than they were sent with.
     pub(crate) damaged: Vec<(String, Moment)>,
     pub(crate) batches: BTreeMap<String, Batch>,
+    pub(crate) claims: Vec<Claim>,
     pub(crate) calls: Vec<Call>,
     pub(crate) published: Vec<(String, Moment)>,
     /// When each of the broker's messages was first stored.
@@ -50,10 +54,13 @@ pub(crate) struct Ledger {
     /// When the store counted a full backlog.
     pub(crate) full_backlogs: Vec<Moment>,
     pub(crate) acts: Vec<Act>,
+    pub(crate) aborts: Vec<Abort>,
+    pub(crate) expiries: Vec<Expiry>,
     pub(crate) pauses: Vec<(PauseScope, Span)>,
     pub(crate) faults: Vec<(Fault, Span)>,
     pub(crate) processes: Vec<Process>,
     pub(crate) views: Vec<View>,
+    pub(crate) censuses: Vec<Census>,
     pub(crate) outcomes: Vec<EndedDelivery>,
     pub(crate) outbox_quarantine: Vec<QuarantinedMessage>,
     /// What was still undone when the recovery gave up.
@@ -85,6 +92,15 @@ pub(crate) struct Batch {
     pub(crate) parent: Option<String>,
 }
 
+/// A delivery that the store has given to a worker.
+#[derive(Debug)]
+pub(crate) struct Claim {
+    pub(crate) seq: i64,
+    pub(crate) token: Option<i64>,
+    /// When the statement began.
+    pub(crate) at: Moment,
+}
+
 /// One message's part in a call of a handler.
 #[derive(Debug)]
 pub(crate) struct Call {
@@ -95,6 +111,11 @@ pub(crate) struct Call {
     pub(crate) batch: Option<String>,
     /// The epoch of a continuation.
     pub(crate) epoch: Option<u32>,
+    /// What the handler was told.
+    pub(crate) sent_at: Timestamp,
+    pub(crate) seq: i64,
+    /// When the statement that claimed it began.
+    pub(crate) claimed_at: Moment,
     pub(crate) attempt: u32,
     pub(crate) is_last_attempt: bool,
     pub(crate) process: usize,
@@ -106,7 +127,12 @@ pub(crate) struct Call {
     pub(crate) conduct: Conduct,
     /// It ran to its end, and still had its claim then.
     pub(crate) kept_claim: bool,
+    pub(crate) has_tried_to_commit: bool,
     pub(crate) is_applied: bool,
+    /// The JSON that it sets.
+    pub(crate) result: Option<String>,
+    /// Its transaction stores the result. Otherwise its worker does, afterwards.
+    pub(crate) commits_result: bool,
     pub(crate) is_signalled: bool,
     /// It was still running after its timeout, whether or not it ever returned.
     pub(crate) is_overdue: bool,
@@ -122,6 +148,28 @@ pub(crate) struct Act {
     pub(crate) span: Span,
     /// The delivery was running, so it was only kept from its next attempt.
     pub(crate) was_in_flight: bool,
+}
+
+/// The application's request to abort a message. If it has found one and committed, it is an [`Act`] too.
+#[derive(Debug)]
+pub(crate) struct Abort {
+    pub(crate) id: String,
+    pub(crate) span: Span,
+    pub(crate) commits: bool,
+    pub(crate) is_found: bool,
+    /// The message's details just before and after the transaction.
+    pub(crate) before: Vec<Detail>,
+    pub(crate) after: Vec<Detail>,
+}
+
+/// A delivery that a worker has discarded. It acts like an operator's discard, so it is an [`Act`] too.
+#[derive(Debug)]
+pub(crate) struct Expiry {
+    pub(crate) row: Row,
+    pub(crate) process: usize,
+    pub(crate) at: Moment,
+    /// The message still had a give-up delivery.
+    pub(crate) awaits_give_up: bool,
 }
 
 #[derive(Debug)]
@@ -167,6 +215,30 @@ impl Ledger {
         self.places.get(id).map(|place| &self.sent[*place])
     }
 
+    /// The aborts that have found a message with this id, and have committed.
+    pub(crate) fn aborts_of(&self, id: &str) -> impl Iterator<Item = &Abort> {
+        self.aborts.iter().filter(move |abort| abort.commits && abort.is_found && abort.id == id)
+    }
+
+    /// The first abort that certainly applies to every delivery that the job has had since.
+    pub(crate) fn lasting_abort(&self, job: &Job) -> Option<&Abort> {
+        let is_sent_again = |abort: &Abort| {
+            self.acts.iter().any(|act| {
+                matches!(act.command, Command::Resend | Command::RunAgain)
+                    && act.id.as_ref() == Some(&job.id)
+                    && act.span.end > abort.span.start
+            })
+        };
+
+        // Each subscriber takes a record from the broker by itself, and may do so after the abort.
+        let applies = |abort: &Abort| {
+            let mut open = abort.before.iter().filter(|entry| !entry.has_ended());
+            open.any(|entry| entry.topic != REMOTE || entry.job() == *job)
+        };
+        self.aborts_of(&job.id)
+            .find(|abort| !job.is_give_up() && applies(abort) && !is_sent_again(abort))
+    }
+
     /// Bodies are too large to keep for the end of the run, so each is compared as it arrives.
     pub(crate) fn inspect_body(&mut self, message: &Message) {
         let id = message.id();
@@ -179,6 +251,15 @@ impl Ledger {
     }
 }
 
+/// Whether a pause applies to such a delivery.
+pub(crate) fn is_within(scope: &PauseScope, job: &Job, topic: &str, key: Option<&str>) -> bool {
+    match scope {
+        PauseScope::Target(name) => name == job.owner(),
+        PauseScope::Topic(pattern) => pattern.as_str() == topic,
+        PauseScope::Key(paused) => Some(paused.as_str()) == key,
+    }
+}
+
 impl Job {
     pub(crate) fn new(subscriber: &str, id: &str) -> Self {
         Self { id: id.to_owned(), subscriber: subscriber.to_owned() }
@@ -186,6 +267,11 @@ impl Job {
 
     pub(crate) fn is_give_up(&self) -> bool {
         self.subscriber.ends_with(GiveUp::SUFFIX)
+    }
+
+    /// The job of its give-up handler.
+    pub(crate) fn give_up(&self) -> Self {
+        Self::new(&format!("{}{}", self.subscriber, GiveUp::SUFFIX), &self.id)
     }
 
     /// The subscriber's name in the application.
@@ -225,6 +311,10 @@ impl Call {
 
     pub(crate) fn has_rejected(&self) -> bool {
         matches!(self.conduct, Conduct::Rejects | Conduct::CannotDecode)
+    }
+
+    pub(crate) fn is_reported_as_duplicate(&self) -> bool {
+        self.conduct == Conduct::FindsDuplicate
     }
 
     pub(crate) fn has_crashed(&self) -> bool {

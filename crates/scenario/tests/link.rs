@@ -7,22 +7,27 @@ use std::time::Duration;
 use async_trait::async_trait;
 use sendoff_core::store::RetainedMessage;
 use sendoff_core::store::delivery::{
-    Attempts, BatchMember, BatchStore, Claims, DeliveryCount, DeliveryFilter, DeliveryRow,
-    DeliveryStore, EndedDelivery, Exchange, Followers, HistoryOf, Incoming, IntakeStore,
-    MemberResult, MemberStore, Original, Peers, Period, Queues, ScheduleChange, ScheduleState,
-    ScheduleStore, Snapshot, SubscriberAdmin, Subscribers, UndeliveredMember, Update, WorkerReport,
+    Abort, AbortStore, Attempts, BatchMember, BatchStore, Change, Claims, DeliveryCount,
+    DeliveryFilter, DeliveryRow, DeliveryStore, EndedDelivery, Exchange, Followers, HandlingStore,
+    HistoryOf, Incoming, IntakeStore, MemberResult, MemberStore, Original, Peers, Period, Queues,
+    ScheduleChange, ScheduleState, ScheduleStore, Snapshot, SubscriberAdmin, Subscribers,
+    UndeliveredMember, Update, WorkerReport,
 };
 use sendoff_core::time::Timestamp;
 use sendoff_core::{Error, ErrorKind, Message, PublishError, Publisher, Result};
 use tokio::time::sleep;
 
-use crate::entries::{Fault, Feature};
+use crate::entries::{Command, Effect, Fault, Feature};
+use crate::ledger::{Act, Claim, Expiry};
+use crate::view::{ROWS_MAX, Row};
 use crate::world::World;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Link {
     pub(crate) world: Arc<World>,
     pub(crate) store: Arc<dyn DeliveryStore>,
+    /// The worker's place in the ledger.
+    pub(crate) process: usize,
 }
 
 impl Link {
@@ -53,12 +58,48 @@ impl Link {
         &*self.store
     }
 
+    fn abort_store(&self) -> &dyn AbortStore {
+        self.store.aborts().unwrap()
+    }
+
     fn intake_store(&self) -> &dyn IntakeStore {
         self.store.intake().unwrap()
     }
 
     fn schedule_store(&self) -> &dyn ScheduleStore {
         self.store.schedules().unwrap()
+    }
+
+    /// Stores the updates, and records the discards among them. A worker discards only what has expired.
+    async fn expire(self, updates: Vec<Update>) -> Result<Vec<bool>> {
+        let began = self.world.ledger().now();
+        let rows = self.store.list(&DeliveryFilter::first(ROWS_MAX)).await?;
+        let applied = self.store.update(&updates).await?;
+
+        let mut ledger = self.world.ledger();
+        for (update, _) in updates
+            .iter()
+            .zip(&applied)
+            .filter(|(update, is_applied)| **is_applied && update.change == Change::Discard)
+        {
+            let row = Row::from(rows.iter().find(|row| row.seq == update.seq).unwrap().clone());
+            let give_up = row.job.give_up().subscriber;
+            let awaits_give_up = rows
+                .iter()
+                .any(|other| other.subscriber == give_up && other.names.id == row.job.id);
+
+            let at = ledger.note(format!("{} expires on worker {}", row.job, self.process));
+            ledger.reach(Effect::Expiry);
+            ledger.acts.push(Act {
+                command: Command::DiscardQuarantined,
+                id: Some(row.job.id.clone()),
+                subscriber: Some(row.job.subscriber.clone()),
+                span: began..at,
+                was_in_flight: false,
+            });
+            ledger.expiries.push(Expiry { row, process: self.process, at, awaits_give_up });
+        }
+        Ok(applied)
     }
 }
 
@@ -84,17 +125,45 @@ forward! {
         fan_out(subscribers: [&Subscribers], messages: [&[Original]]) -> BTreeSet<String>;
         heartbeat(worker: [&str], lease: [Duration], report: [&WorkerReport]) -> Vec<DeliveryRow>;
         queues() -> Queues;
-        exchange(exchange: [&Exchange]) -> Claims;
-        update(updates: [&[Update]]) -> Vec<bool>;
         list(filter: [&DeliveryFilter]) -> Vec<DeliveryRow>;
         count(count_max: [u32]) -> Vec<DeliveryCount>;
         peers() -> Peers;
+    }
+
+    async fn exchange(&self, exchange: &Exchange) -> Result<Claims> {
+        let statement = async {
+            let at = self.world.ledger().now();
+            let claims = self.store.exchange(exchange).await?;
+
+            let made = claims.rows.iter().map(|row| Claim { seq: row.seq, token: row.claim, at });
+            self.world.ledger().claims.extend(made);
+            Ok(claims)
+        };
+        self.call(statement).await
+    }
+
+    async fn update(&self, updates: &[Update]) -> Result<Vec<bool>> {
+        if updates.iter().all(|update| update.change != Change::Discard) {
+            return self.call(self.store.update(updates)).await;
+        }
+
+        // The write outlives a kill in a task of its own, so the ledger always learns its result.
+        let expires = self.clone().expire(updates.to_vec());
+        self.call(async { tokio::spawn(expires).await.unwrap() }).await
     }
 
     async fn followers(&self, of: &[(i64, i64)], rows_max: usize) -> Result<Vec<Followers>> {
         // Small pages give a short line several rounds.
         let page = fastrand::usize(1..self.world.scenario.few_rows(8));
         self.call(self.store.followers(of, page.min(rows_max))).await
+    }
+
+    fn aborts(&self) -> Option<&dyn AbortStore> {
+        Some(self)
+    }
+
+    fn handling(&self) -> Option<&dyn HandlingStore> {
+        self.store.handling()
     }
 
     fn batches(&self) -> Option<&dyn BatchStore> {
@@ -111,6 +180,14 @@ forward! {
 
     fn schedules(&self) -> Option<&dyn ScheduleStore> {
         Some(self)
+    }
+}
+
+forward! {
+    AbortStore to abort_store {
+        pending_aborts(after_id: [&str], rows_max: [u32]) -> Vec<Abort>;
+        aborted_deliveries(ids: [&[&str]]) -> Vec<DeliveryRow>;
+        settle_aborts(aborts: [&[(&Abort, Vec<&str>)]]) -> ();
     }
 }
 

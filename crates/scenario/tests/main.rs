@@ -10,11 +10,13 @@
 //! - `SENDOFF_SIMULATION_TALLY`: if set, go on after a failure, and count the violations by kind.
 #![cfg(test)]
 
+mod aborts;
 mod body;
 mod broker;
 mod cover;
 mod coverage;
 mod database;
+mod details;
 mod entries;
 mod fleet;
 mod handler;

@@ -16,7 +16,7 @@ use crate::ledger::{Act, Moment, NEVER};
 use crate::scenario::{KEYS, RETIRED, TOPICS};
 use crate::view::Row;
 use crate::world::World;
-use crate::{sender, view};
+use crate::{aborts, sender, view};
 
 /// One run of a command. Its methods return `None` if there is nothing to act on, or the command is refused.
 pub(crate) struct Operation<'a> {
@@ -59,6 +59,10 @@ impl<'a> Operation<'a> {
         match self.command {
             Command::Retry | Command::Quarantine | Command::Discard | Command::Cancel => {
                 self.on_any_message(rows).await?;
+            }
+            Command::Abort | Command::AbortAndRollBack => {
+                let id = aborts::run(self.world, self.command, rows).await?;
+                self.record(None, Some(&id), false);
             }
             Command::RequeueAll => {
                 store.admin().requeue(&Which::All).await.unwrap();

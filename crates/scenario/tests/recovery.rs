@@ -6,11 +6,11 @@ use std::time::Duration;
 use sendoff_core::barrier::BarrierState;
 use sendoff_core::message::split_subscriber;
 use sendoff_core::schedule::Tick;
-use sendoff_core::store::delivery::{DeliveryState, EndedDelivery, HistoryOf};
+use sendoff_core::store::delivery::{DeliveryState, HistoryOf};
 use sendoff_core::store::{MessageFilter, MessageStatus, QUARANTINED_BY_OPERATOR};
-use sendoff_core::worker::message_status;
 use tokio::time::sleep;
 
+use crate::details;
 use crate::entries::{Command, Setting};
 use crate::fleet::Fleet;
 use crate::ledger::{Act, Call, Moment};
@@ -53,11 +53,11 @@ pub(crate) async fn run(world: &World, mut fleet: Fleet) {
     view::take(world).await;
     let deliveries = world.store.deliveries().unwrap();
     let outcomes = deliveries.history(HistoryOf::All, i64::MAX, ROWS_MAX).await.unwrap();
-    let has_finished = world.ledger().unfinished.is_none();
-    if has_finished {
-        check_statuses(world, &outcomes).await;
-    }
     world.ledger().outcomes = outcomes;
+
+    // Only if work is left can a delayed message still become due.
+    let is_quiet = details::take_census(world).await;
+    assert!(is_quiet || world.ledger().unfinished.is_some(), "a list changes by itself");
 }
 
 /// On a busy machine, a backlog can take any time. So in real time, only a standstill counts.
@@ -71,24 +71,11 @@ fn deadline(world: &World, healed_at: Moment) -> Moment {
     last_applied.map_or(healed_at, |call| call.span.start.max(healed_at)) + TIME_MAX
 }
 
-/// An application sees each subscriber's newest outcome, however often the message was run.
-async fn check_statuses(world: &World, newest_first: &[EndedDelivery]) {
-    let mut checked = BTreeSet::new();
-    for EndedDelivery { subscriber, names, outcome, .. } in newest_first {
-        if names.topic == Tick::TOPIC || !checked.insert((subscriber, &names.source, &names.id)) {
-            continue;
-        }
-
-        let status = message_status(&world.store, &names.source, &names.id).await.unwrap();
-        let shown = status.subscribers.iter().find(|shown| shown.subscriber == *subscriber);
-        let expected = outcome.replace(EndedDelivery::DUPLICATE, EndedDelivery::HANDLED);
-        assert_eq!(shown.map(|shown| shown.state.to_string()), Some(expected), "{}", names.id);
-    }
-}
-
 async fn remaining_work(world: &World, rows: &[Row], healed_at: Moment) -> Option<String> {
     let outbox = world.store.admin().browse(&MessageFilter::default()).await.unwrap().messages;
     let quarantine = world.store.admin().quarantined(0, 1).await.unwrap();
+    let deliveries = world.store.deliveries().unwrap();
+    let aborts = deliveries.aborts().unwrap().pending_aborts("", 1).await.unwrap();
     let ledger = world.ledger();
     let view = ledger.views.last().unwrap();
 
@@ -105,6 +92,10 @@ async fn remaining_work(world: &World, rows: &[Row], healed_at: Moment) -> Optio
     }
     if let Some(message) = quarantine.first() {
         return Some(format!("{} stays quarantined", message.id));
+    }
+
+    if let Some(abort) = aborts.first() {
+        return Some(format!("the abort of {} stays pending", abort.names.id));
     }
 
     let mut statuses = outbox.iter().map(|listed| &listed.status);
@@ -145,6 +136,8 @@ async fn repair_deliveries(world: &World, rows: &[Row]) {
         let line = (&job.subscriber, key.as_ref().unwrap_or(&job.id));
 
         let command = match state {
+            // It must end without help, also where no rule can say how soon.
+            _ if world.ledger().lasting_abort(job).is_some() => continue,
             _ if job.subscriber == RETIRED || !has_handler => Command::Discard,
             DeliveryState::Retrying | DeliveryState::Quarantined => Command::Retry,
             // It may be waiting for the operator. Those behind it get their turn in a later round.

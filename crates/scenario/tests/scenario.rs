@@ -8,7 +8,8 @@ use std::fmt;
 use fastrand::Rng;
 
 use crate::entries::{
-    Command, Conduct, Entry, Extent, Fault, Feature, Intake, Load, Plan, Setting, Shape,
+    Command, Conduct, Effect, Entry, Extent, Fault, Feature, Intake, Load, Plan, Setting, Shape,
+    Victim,
 };
 use crate::load;
 
@@ -130,7 +131,20 @@ impl Scenario {
         if has_broker {
             scenario.add_broker(&mut swarm);
         }
+        if swarm.rng.bool() {
+            scenario.add_aborts(&mut swarm);
+        }
         scenario
+    }
+
+    /// A message has many states in which it can be aborted, so aborts come more often than other commands.
+    fn add_aborts(&mut self, swarm: &mut Swarm) {
+        for _ in 0..swarm.rng.u32(2..14) {
+            let command =
+                if swarm.rng.u8(..6) == 0 { Command::AbortAndRollBack } else { Command::Abort };
+            let place = swarm.rng.usize(1..=self.events.len());
+            self.events.insert(place, (swarm.pick(&[0, 0, 1, 3]), Event::Command(command)));
+        }
     }
 
     fn add_loads(&mut self, has_broker: bool, rng: &mut Rng) {
@@ -207,7 +221,42 @@ impl Scenario {
                 Event::Fault(fault) => labels.extend([fault.label()]),
             }
         }
+
+        let victims = Victim::ALL.iter().filter(|victim| self.may_abort(**victim, &labels));
+        let victims = Vec::from_iter(victims.map(|victim| victim.label()));
+        let effects = Effect::ALL.iter().filter(|effect| self.may_have(**effect, &labels));
+        let effects = Vec::from_iter(effects.map(|effect| effect.label()));
+
+        labels.extend(victims.into_iter().chain(effects));
         labels
+    }
+
+    fn may_abort(&self, victim: Victim, drawn: &BTreeSet<&str>) -> bool {
+        let causes: &[&str] = match victim {
+            Victim::Delayed => &[Shape::Delayed.label()],
+            Victim::Paused => &[Command::PauseSubscriber.label()],
+            Victim::Retrying => &[Conduct::Fails.label(), Conduct::Postpones.label()],
+            Victim::Quarantined => &[Conduct::Rejects.label(), Conduct::CannotDecode.label()],
+            Victim::Member => &[Plan::Grows.label(), Plan::Unsealed.label(), Plan::Quorum.label()],
+            Victim::Tick => &[Setting::Every.label()],
+            Victim::Record => &[Intake::Broker.label()],
+            Victim::Update => &[Setting::Latest.label()],
+            _ => &[Command::Abort.label()],
+        };
+        drawn.contains(Command::Abort.label()) && causes.iter().any(|cause| drawn.contains(cause))
+    }
+
+    fn may_have(&self, effect: Effect, drawn: &BTreeSet<&str>) -> bool {
+        let causes: &[&str] = match effect {
+            Effect::ResultInTransaction => &[Feature::Results.label()],
+            Effect::ResultWithoutTransaction => {
+                &[Feature::Results.label(), Setting::NoTransaction.label()]
+            }
+            Effect::SuccessAfterAbort => &[Command::Abort.label(), Conduct::Slow.label()],
+            Effect::FailureAfterAbort => &[Command::Abort.label(), Conduct::Hangs.label()],
+            Effect::Expiry => &[Setting::DiscardAfter.label(), Conduct::Rejects.label()],
+        };
+        causes.iter().all(|cause| drawn.contains(cause))
     }
 
     /// About how much work it is, in messages.
@@ -217,6 +266,11 @@ impl Scenario {
             Event::Command(_) | Event::Fault(_) => 0,
         });
         COST_OF_A_RUN + sends.sum::<usize>()
+    }
+
+    /// Whether its few handlers, at their usual pace, could need longer than the recovery allows.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.loads.contains(&Load::OverAWrite) && self.workers * self.concurrency <= 2
     }
 
     /// A limit on rows that its traffic overflows several times, but not hundreds of times.
@@ -347,6 +401,7 @@ impl Swarm {
                 Setting::BackoffMax if chosen.get(&Setting::BackoffFirst) > Some(&4) => &[3_600],
                 Setting::BackoffMax => &[4, 3_600],
                 Setting::Wait => &[1, 8],
+                Setting::DiscardAfter => &[1, 3, 10],
                 Setting::Cron
                 | Setting::NoTransaction
                 | Setting::Continue

@@ -12,7 +12,7 @@ use crate::ledger::{Batch, FORWARDED_BATCH, Job, Moment, NEVER, Sent};
 use crate::scenario::{CONTINUATION_TOPIC, Draft, KEYS, OTHER_TOPIC, TOPICS};
 use crate::world::World;
 
-const SOURCE: &str = "shop";
+pub(crate) const SOURCE: &str = "shop";
 
 /// What one transaction sends. It enters the ledger once it has committed.
 pub(crate) struct Additions {

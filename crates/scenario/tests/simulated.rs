@@ -6,19 +6,20 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rusqlite::functions::FunctionFlags;
-use rusqlite::{Connection, TransactionBehavior};
+use rusqlite::{Connection, TransactionBehavior, named_params};
 use sendoff_core::backend::Store;
 use sendoff_core::barrier::Barriers;
 use sendoff_core::consumer::{DeliveryClaim, Handled, HandlerError};
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::time::Clock;
-use sendoff_core::{Inbox, Message};
+use sendoff_core::{Inbox, Message, Outbox};
 use sendoff_stores::sqlite::{SqliteOptions, SqliteStore, Synchronous};
 use tempfile::TempDir;
 
 use crate::database::{SQLITE_FILE, Write};
 
 const CHECK_CLAIM: &str = "SELECT 1 FROM sendoff_outbox_delivery WHERE seq = ? AND claim = ?";
+const KEEP_RESULT: &str = include_str!("../../../schema/queries/keep-result.sqlite.sql");
 const UNIX_EPOCH_IN_JULIAN_DAYS: f64 = 2_440_587.5;
 
 thread_local! {
@@ -70,6 +71,18 @@ impl SimulatedSqlite {
         LAG.set(lag);
     }
 
+    /// The transaction cannot stay open, because the workers would block this thread to wait for its lock.
+    pub(crate) fn abort(&self, outbox: &Outbox, id: &str, commits: bool) -> bool {
+        let mut connection = self.application.lock().unwrap();
+        let transaction = connection.transaction().unwrap();
+
+        let is_found = outbox.abort_blocking(&transaction, id).unwrap();
+        if commits {
+            transaction.commit().unwrap();
+        }
+        is_found
+    }
+
     /// The drivers' steps run on other threads, so this does their work.
     pub(crate) fn transact(
         &self,
@@ -104,6 +117,13 @@ impl SimulatedSqlite {
             && !transaction.prepare_cached(CHECK_CLAIM)?.exists([claim.seq, claim.token])?
         {
             return Err(HandlerError::retry("the claim is lost"));
+        }
+        if let Some(claim) = claim
+            && let Some(result) = claim.take_delivery_result()
+        {
+            let values =
+                named_params! { ":seq": claim.seq, ":claim": claim.token, ":result": result };
+            transaction.prepare_cached(KEEP_RESULT)?.execute(values)?;
         }
 
         transaction.commit()?;

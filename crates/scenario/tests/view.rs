@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use sendoff_core::barrier::{BarrierId, MemberName, MemberOutcome, Outcome, Page, Status, Which};
 use sendoff_core::message::split_subscriber;
-use sendoff_core::store::delivery::{DeliveryFilter, DeliveryState, SubscriberStatus};
+use sendoff_core::store::delivery::{DeliveryFilter, DeliveryRow, DeliveryState, SubscriberStatus};
 use sendoff_core::store::{MessageStatus, Place, WaitsFor};
 
 use crate::ledger::{Job, Moment};
@@ -27,6 +27,7 @@ pub(crate) struct View {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Row {
     pub(crate) job: Job,
+    pub(crate) source: String,
     pub(crate) topic: String,
     pub(crate) key: Option<String>,
     pub(crate) state: DeliveryState,
@@ -44,6 +45,22 @@ pub(crate) struct BatchView {
     pub(crate) late: BTreeMap<MemberName, Outcome>,
 }
 
+impl From<DeliveryRow> for Row {
+    fn from(row: DeliveryRow) -> Self {
+        Self {
+            job: Job { id: row.names.id, subscriber: row.subscriber },
+            source: row.names.source,
+            topic: row.names.topic,
+            key: row.names.key,
+            state: row.state,
+            is_claimed: row.claim.is_some(),
+            attempts: row.attempts,
+            suspicion: row.suspicion,
+            reason: row.reason,
+        }
+    }
+}
+
 impl Row {
     pub(crate) fn is_quarantined(&self) -> bool {
         self.state == DeliveryState::Quarantined
@@ -54,16 +71,7 @@ impl Row {
 pub(crate) async fn take(world: &World) -> Vec<Row> {
     let deliveries = world.store.deliveries().unwrap();
     let listed = deliveries.list(&DeliveryFilter::first(ROWS_MAX)).await.unwrap();
-    let rows = Vec::from_iter(listed.into_iter().map(|row| Row {
-        job: Job { id: row.names.id, subscriber: row.subscriber },
-        topic: row.names.topic,
-        key: row.names.key,
-        state: row.state,
-        is_claimed: row.claim.is_some(),
-        attempts: row.attempts,
-        suspicion: row.suspicion,
-        reason: row.reason,
-    }));
+    let rows = Vec::from_iter(listed.into_iter().map(Row::from));
 
     let subscribers = SubscriberStatus::read(&*deliveries, ROWS_MAX).await.unwrap();
     let batches = batches(world).await;

@@ -16,7 +16,7 @@ use crate::entries::{Fault, Feature, Setting};
 use crate::fleet::Fleet;
 use crate::ledger::Ledger;
 use crate::scenario::{Definition, Event, RETIRED, Scenario, TOPICS};
-use crate::{operator, recovery, sender, view};
+use crate::{details, operator, recovery, sender, view};
 
 /// Longer than any scenario.
 const RETENTION: Duration = Duration::from_secs(30 * 86_400);
@@ -91,6 +91,11 @@ impl World {
         }
 
         self.watch_for(self.beats(self.scenario.aftermath)).await;
+
+        // Few messages are unfinished after the recovery. Heavy traffic takes too long to read twice.
+        if self.scenario.loads.is_empty() {
+            details::take_census(&self).await;
+        }
         recovery::run(&self, fleet).await;
     }
 
@@ -131,6 +136,11 @@ impl World {
             return Duration::from_secs(60);
         }
         self.time_of(schedule, Setting::Every).unwrap().max(Duration::from_secs(1))
+    }
+
+    /// The option must be at least a second.
+    pub(crate) fn discard_after(&self, definition: &Definition) -> Option<Duration> {
+        Some(self.time_of(definition, Setting::DiscardAfter)?.max(Duration::from_secs(1)))
     }
 
     pub(crate) fn lease(&self) -> Duration {

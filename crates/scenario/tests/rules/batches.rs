@@ -144,8 +144,8 @@ fn continues_once(facts: &Facts<'_>, status: &Status) {
         facts.report("a batch continued too often", NEVER, &status.id);
     }
 
-    let was_discarded =
-        facts.jobs.keys().any(|job| job.subscriber == FINISHER && facts.acted(DELETES, job, &EVER));
+    let was_removed = |job| facts.acted(DELETES, job, &EVER) || facts.acted(CANCELS, job, &EVER);
+    let was_discarded = facts.jobs.keys().any(|job| job.subscriber == FINISHER && was_removed(job));
     let first = if facts.ever_has(FINISHER, Setting::Latest) { completions.max(1) } else { 1 };
     if !was_discarded && (first..=completions).any(|epoch| !epochs.contains(&epoch)) {
         facts.report("a continuation is missing", NEVER, format_args!("{FINISHER} {}", status.id));

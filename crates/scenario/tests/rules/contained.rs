@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::facts::{CANCELS, DELETES, Facts, REPEATS, REQUEUES, SECOND, overlap, until};
 use crate::entries::{Command, Conduct, Fault, Setting};
 use crate::handler::RETRY_AFTER;
-use crate::ledger::{Call, Job, Span};
+use crate::ledger::{Act, Call, Job, Span};
 
 const CRASHES_MAX: usize = 8;
 const MEMBER_ATTEMPTS: u32 = 10;
@@ -82,7 +82,11 @@ fn timeout_is_counted(facts: &Facts<'_>, call: &Call) {
 fn heeds_cancellation(facts: &Facts<'_>, call: &Call) {
     let Call { job, span, .. } = call;
     let abort = facts.acts(&[Command::AbortBatch], job).next();
-    if call.is_signalled && abort.is_none_or(|act| act.span.start > span.end) {
+    let is_aborted = |act: &Act| act.span.start < span.end && !job.is_give_up();
+    if call.is_signalled
+        && abort.is_none_or(|act| act.span.start > span.end)
+        && !facts.acts(&[Command::Abort], job).any(is_aborted)
+    {
         facts.report("a signal reached another message", span.end, job);
     }
 
@@ -99,10 +103,10 @@ fn heeds_cancellation(facts: &Facts<'_>, call: &Call) {
     }
 }
 
-/// Whether an operator may have ended one of the subscriber's waits.
+/// Whether an operator or an abort may have ended one of the subscriber's waits.
 fn was_hastened(facts: &Facts<'_>, subscriber: &str, span: &Span) -> bool {
     facts.ledger.acts.iter().any(|act| {
-        [REQUEUES, DELETES, &[Command::Quarantine]]
+        [REQUEUES, DELETES, &[Command::Quarantine, Command::Abort]]
             .iter()
             .any(|commands| commands.contains(&act.command))
             && act.subscriber.as_ref().is_none_or(|name| name == subscriber)

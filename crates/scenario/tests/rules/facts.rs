@@ -5,11 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
 
-use sendoff_core::store::PauseScope;
-
 use super::Violation;
 use crate::entries::{Command, Fault, Setting};
-use crate::ledger::{Act, Call, Job, Ledger, Moment, NEVER, Span};
+use crate::ledger::{Act, Call, Job, Ledger, Moment, NEVER, Span, is_within};
 use crate::scenario::{Definition, Scenario};
 use crate::view::Row;
 use crate::world::World;
@@ -19,7 +17,8 @@ pub(super) const EVER: Span = Duration::ZERO..NEVER;
 
 pub(super) const REQUEUES: &[Command] = &[Command::Retry, Command::RequeueAll, Command::RetryBatch];
 pub(super) const REPEATS: &[Command] = &[Command::Resend, Command::RunAgain];
-pub(super) const CANCELS: &[Command] = &[Command::CancelBatch, Command::AbortBatch];
+pub(super) const BATCH_CANCELS: &[Command] = &[Command::CancelBatch, Command::AbortBatch];
+pub(super) const CANCELS: &[Command] = &[Command::CancelBatch, Command::AbortBatch, Command::Abort];
 pub(super) const DELETES: &[Command] =
     &[Command::Discard, Command::DiscardQuarantined, Command::Cancel];
 
@@ -151,6 +150,11 @@ impl<'a> Facts<'a> {
         self.ledger.faults.iter().any(disturbs)
     }
 
+    /// If so, the database's times are not those of the ledger.
+    pub(super) fn is_clock_set_back(&self) -> bool {
+        self.ledger.faults.iter().any(|(fault, _)| *fault == Fault::ClockSetBack)
+    }
+
     /// Whether the call's worker had its lease. A worker without one may run beside its successor.
     pub(super) fn had_lease(&self, call: &Call) -> bool {
         // After a shared transaction fails, its messages run again under the same claim.
@@ -162,6 +166,10 @@ impl<'a> Facts<'a> {
         let claimed_at = shared.map_or(call.span.start, |other| other.span.start);
 
         call.kept_claim || self.is_calm(&(claimed_at..call.span.end))
+    }
+
+    pub(super) fn was_claimed_again(&self, call: &Call) -> bool {
+        self.ledger.claims.iter().any(|claim| claim.seq == call.seq && claim.at > call.claimed_at)
     }
 
     /// The commands of these kinds that may have applied to the job, directly or through its batch.
@@ -257,11 +265,8 @@ impl<'a> Facts<'a> {
         topic: &str,
         key: Option<&str>,
     ) -> impl Iterator<Item = &'a Span> {
-        let pauses = self.ledger.pauses.iter().filter(move |(scope, _)| match scope {
-            PauseScope::Target(name) => name == job.owner(),
-            PauseScope::Topic(pattern) => pattern.as_str() == topic,
-            PauseScope::Key(paused) => Some(paused.as_str()) == key,
-        });
+        let pauses =
+            self.ledger.pauses.iter().filter(move |(scope, _)| is_within(scope, job, topic, key));
         pauses.map(|(_, span)| span)
     }
 

@@ -1,10 +1,13 @@
-//! The five rules. They use only the manual and the ledger, and share no code with the engine.
+//! The seven rules. They use only the manual and the ledger, and share no code with the engine.
 //!
 //! In real time, a database may be slow at any moment, and a worker may then lose its lease. So the checks that
 //! need a [calm](Facts::is_calm) period apply only in virtual time.
 
+mod aborts;
 mod batches;
 mod contained;
+mod details;
+mod expiry;
 mod facts;
 mod newest;
 mod on_time;
@@ -33,5 +36,8 @@ pub(crate) fn check(world: &World) -> Vec<Violation> {
     contained::check(&facts);
     reports::check(&facts);
     batches::check(&facts);
+    details::check(&facts);
+    aborts::check(&facts);
+    expiry::check(&facts);
     facts.violations.into_inner()
 }

@@ -14,7 +14,7 @@ use crate::scenario::{Definition, REMOTE};
 use crate::view::{Row, View};
 
 /// A few polls.
-const STARTS_WITHIN: Duration = Duration::from_secs(4);
+pub(super) const STARTS_WITHIN: Duration = Duration::from_secs(4);
 /// How long a delivery waits for an operator who has found it in flight.
 const HANDOVER: Duration = Duration::from_secs(120);
 /// The longest wait of a worker whose handlers cannot start.

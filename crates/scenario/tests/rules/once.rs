@@ -1,7 +1,6 @@
 //! Rule 1: whole, once and in order, with the exceptions of G3 and G4.
 
 use sendoff_core::schedule::Tick;
-use sendoff_core::store::delivery::GiveUp;
 
 use super::facts::{CANCELS, DELETES, EVER, Facts, REPEATS, REQUEUES, overlap, until};
 use crate::entries::{Command, Conduct, Setting};
@@ -59,7 +58,7 @@ fn applied_once(facts: &Facts<'_>, job: &Job, calls: &[&Call]) {
 }
 
 fn gave_up_once(facts: &Facts<'_>, job: &Job) {
-    let give_up = Job::new(&format!("{}{}", job.subscriber, GiveUp::SUFFIX), &job.id);
+    let give_up = job.give_up();
     let applied = facts.calls(&give_up).iter().filter(|call| call.is_applied).count();
 
     let was_quarantined = facts.rows(job).iter().any(|(_, row)| row.is_quarantined());
@@ -166,7 +165,7 @@ fn nothing_is_lost(facts: &Facts<'_>) {
     }
 }
 
-/// G8. Only a discarded tick leaves a gap.
+/// G8. Only a discarded or aborted tick leaves a gap.
 fn ticks_cover_all_time(facts: &Facts<'_>, calls: &[&Call]) {
     let name = &calls[0].job.subscriber;
     let applied = calls.iter().filter(|call| call.is_applied);
@@ -176,7 +175,9 @@ fn ticks_cover_all_time(facts: &Facts<'_>, calls: &[&Call]) {
     let mut covered = calls.iter().filter_map(|call| Some(call.tick?.since)).min();
     for tick in ticks {
         let predecessor = Job::new(name, &Tick::new(tick.since, tick.since).id(name));
-        let has_gap = covered < Some(tick.since) && !facts.acted(DELETES, &predecessor, &EVER);
+        let was_removed =
+            [DELETES, CANCELS].iter().any(|acts| facts.acted(acts, &predecessor, &EVER));
+        let has_gap = covered < Some(tick.since) && !was_removed;
         if has_gap || covered > Some(tick.since) || tick.at <= tick.since {
             let subject = format_args!("{predecessor} and {}, after {covered:?}", tick.id(name));
             facts.report("a gap or an overlap between ticks", NEVER, subject);
