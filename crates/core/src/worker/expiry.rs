@@ -16,6 +16,8 @@ use crate::store::delivery::{
 /// Small enough that workers hardly notice the write.
 const PAGE: u32 = 200;
 const PAGES_PER_STEP: usize = 5;
+/// Each expired delivery costs a query, and the rest of the worker's periodic check waits for them.
+const STEP_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// A search follows the last one after a tenth of the option's time, but at least this often.
 const REST_MAX: Duration = Duration::from_secs(600);
@@ -48,6 +50,8 @@ impl Expiry {
 
 impl Search {
     async fn step(&mut self, setup: &Setup, subscriber: &str, kept_for: Duration) -> Result<()> {
+        let deadline = Instant::now() + STEP_TIME_MAX;
+
         for _ in 0..PAGES_PER_STEP {
             let page = DeliveryFilter {
                 subscriber: Some(subscriber.to_owned()),
@@ -61,31 +65,53 @@ impl Search {
             // A give-up delivery has not finished its work, and a claim means that a hung call still runs.
             rows.retain(|row| row.give_up.is_none() && row.stage() == Stage::Quarantined);
             rows.retain(|row| row.quarantined_for().is_some_and(|time| time >= kept_for));
-            discard(setup, subscriber, not_spared(setup, rows).await?).await?;
+            let candidates = not_awaiting_rerun(setup, rows).await?;
+            let expired = self.without_give_ups(&*setup.deliveries, candidates, deadline).await?;
+            discard(setup, subscriber, expired).await?;
 
             if self.after == 0 {
                 self.rests_until = Some(Instant::now() + (kept_for / 10).min(REST_MAX));
                 break;
             }
+            if Instant::now() >= deadline {
+                break;
+            }
         }
         Ok(())
     }
+
+    /// Keeps the rows that have no give-up delivery. At the deadline, it leaves the rest to the next step.
+    async fn without_give_ups(
+        &mut self,
+        store: &dyn DeliveryStore,
+        rows: Vec<DeliveryRow>,
+        deadline: Instant,
+    ) -> Result<Vec<DeliveryRow>> {
+        let mut kept = Vec::new();
+
+        for row in rows {
+            let seq = row.seq;
+            if !has_give_up_delivery(store, &row).await? {
+                kept.push(row);
+            }
+
+            if Instant::now() >= deadline {
+                self.after = seq;
+                break;
+            }
+        }
+        Ok(kept)
+    }
 }
 
-async fn not_spared(setup: &Setup, mut rows: Vec<DeliveryRow>) -> Result<Vec<DeliveryRow>> {
+/// Keeps the rows that neither `barrier retry` nor a deploy would run.
+async fn not_awaiting_rerun(setup: &Setup, mut rows: Vec<DeliveryRow>) -> Result<Vec<DeliveryRow>> {
     let store = &*setup.deliveries;
 
     let retriable = retriable_batches(store, &mut rows).await?;
     rows.retain(|row| !row.member.as_ref().is_some_and(|one| retriable.contains(&one.batch)));
     rows.retain(|row| !revive::awaits_topic(setup, row) && !undecodable::awaits_deploy(setup, row));
-
-    let mut expired = Vec::new();
-    for row in rows {
-        if !has_give_up_delivery(store, &row).await? {
-            expired.push(row);
-        }
-    }
-    Ok(expired)
+    Ok(rows)
 }
 
 /// Finds the members among the rows, and returns those of their batches that `barrier retry` would accept.
