@@ -10,7 +10,7 @@ use sendoff_core::worker::{HandlingState, HandlingStatus};
 use super::facts::{CANCELS, DELETES, EVER, Facts, REPEATS, SECOND};
 use crate::details::{Census, Detail, Listing};
 use crate::entries::{Command, Feature, Setting};
-use crate::ledger::{Call, Job, Moment, NEVER};
+use crate::ledger::{Act, Call, Job, Moment, NEVER};
 use crate::scenario::REMOTE;
 
 pub(super) fn check(facts: &Facts<'_>) {
@@ -240,9 +240,12 @@ fn times_are_true(facts: &Facts<'_>, entry: &Detail, handled: Option<&Call>) -> 
 fn cancellation_is_true(facts: &Facts<'_>, entry: &Detail, at: Moment) -> bool {
     let job = entry.job();
     let mut aborts = facts.ledger.aborts_of(&job.id);
+    let is_repeat = |act: &Act| REPEATS.contains(&act.command) && act.id.as_ref() == Some(&job.id);
 
     match entry.cancelled_at {
         Some(time) => aborts.any(|abort| is_between(facts, time, abort.span.start, abort.span.end)),
+        // The abort may have found only the copy that an operator ran again for another subscriber.
+        None if facts.ledger.acts.iter().any(is_repeat) => true,
         // Without outcomes, a request is not kept once its message has ended.
         None => {
             let abort = facts.ledger.lasting_abort(&job);
