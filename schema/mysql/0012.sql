@@ -49,7 +49,7 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_abort (
     settled_at   BIGINT NOT NULL DEFAULT 0,
     message_seq  BIGINT NOT NULL,
     is_deleted   BIGINT NOT NULL,
-    created_at   BIGINT,
+    due_at       BIGINT,
     topic        VARBINARY(256) NOT NULL,
     `key`        VARBINARY(1025),
     PRIMARY KEY (id, source, sent_at),
@@ -66,7 +66,7 @@ EXECUTE sendoff_statement;
 -- end of statement
 DEALLOCATE PREPARE sendoff_statement;
 -- end of statement
-INSERT INTO sendoff_schema_version VALUES (12, x'65333762396539653836366638653066', IF(EXISTS (SELECT 1 FROM information_schema.statistics
+INSERT INTO sendoff_schema_version VALUES (12, x'36346138303035323934393936646130', IF(EXISTS (SELECT 1 FROM information_schema.statistics
     WHERE table_schema = DATABASE() AND table_name = 'sendoff_outbox'
       AND index_name = 'sendoff_unique_id'), 4, 1), TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)))
          ON DUPLICATE KEY UPDATE usable_from = IF(EXISTS (SELECT 1 FROM information_schema.statistics

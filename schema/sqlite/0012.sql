@@ -36,7 +36,7 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_abort (
     settled_at   INTEGER NOT NULL DEFAULT 0,
     message_seq  INTEGER NOT NULL,
     is_deleted   INTEGER NOT NULL,
-    created_at   INTEGER,
+    due_at       INTEGER,
     topic        TEXT NOT NULL,
     key          TEXT,
     PRIMARY KEY (id, source, sent_at)
@@ -44,7 +44,7 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_abort (
 -- end of statement
 CREATE INDEX IF NOT EXISTS sendoff_outbox_abort_settled_at ON sendoff_outbox_abort (settled_at, id);
 -- end of statement
-INSERT OR IGNORE INTO sendoff_schema_version (version, applied_at, checksum) VALUES (12, CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000, 'a1809f8c32cf1144');
+INSERT OR IGNORE INTO sendoff_schema_version (version, applied_at, checksum) VALUES (12, CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000, 'e52f3b09948e10db');
 -- end of statement
 UPDATE sendoff_schema_version SET usable_from = 2 WHERE version = 12;
 -- end of statement

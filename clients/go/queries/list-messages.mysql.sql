@@ -170,8 +170,8 @@ SELECT CASE c.part
            WHEN 3 THEN coalesce(e.created_at, e.sent_at) END AS sent_at,
        CASE c.part
            WHEN 1 THEN CASE WHEN o.due_at > o.created_at THEN o.due_at END
-           WHEN 2 THEN CASE WHEN d.created_at IS NOT NULL THEN d.sent_at END
-           WHEN 3 THEN CASE WHEN e.created_at IS NOT NULL THEN e.sent_at END END AS due_at,
+           WHEN 2 THEN CASE WHEN d.created_at IS NOT NULL THEN d.sent_at ELSE NULL END
+           WHEN 3 THEN CASE WHEN e.created_at IS NOT NULL THEN e.sent_at ELSE (SELECT a.due_at FROM sendoff_outbox_abort a WHERE a.id = e.id AND a.source = e.source AND a.sent_at = e.sent_at) END END AS due_at,
        CASE c.part
            WHEN 2 THEN CASE WHEN d.claim IS NULL AND d.state = 'retrying' THEN d.run_at END END AS retry_at,
        CASE c.part

@@ -41,12 +41,12 @@ SELECT CASE c.part
            WHEN 1 THEN o.created_at
            WHEN 2 THEN coalesce(d.created_at, d.sent_at)
            WHEN 3 THEN coalesce(e.created_at, e.sent_at)
-           WHEN 4 THEN coalesce(t.created_at, t.sent_at) END AS sent_at,
+           WHEN 4 THEN t.sent_at END AS sent_at,
        CASE c.part
            WHEN 1 THEN CASE WHEN o.due_at > o.created_at THEN o.due_at END
-           WHEN 2 THEN CASE WHEN d.created_at IS NOT NULL THEN d.sent_at END
-           WHEN 3 THEN CASE WHEN e.created_at IS NOT NULL THEN e.sent_at END
-           WHEN 4 THEN CASE WHEN t.created_at IS NOT NULL THEN t.sent_at END END AS due_at,
+           WHEN 2 THEN CASE WHEN d.created_at IS NOT NULL THEN d.sent_at ELSE NULL END
+           WHEN 3 THEN CASE WHEN e.created_at IS NOT NULL THEN e.sent_at ELSE (SELECT a.due_at FROM sendoff_outbox_abort a WHERE a.id = e.id AND a.source = e.source AND a.sent_at = e.sent_at) END
+           WHEN 4 THEN t.due_at END AS due_at,
        CASE c.part
            WHEN 2 THEN CASE WHEN d.claim IS NULL AND d.state = 'retrying' THEN d.run_at END END AS retry_at,
        CASE c.part
@@ -77,7 +77,7 @@ FROM (SELECT c.*, row_number() OVER (PARTITION BY c.subscriber ORDER BY c.part, 
                     ELSE 'waiting' END AS state FROM sendoff_outbox AS o WHERE o.seq = (SELECT seq FROM sendoff_message_key WHERE id = :id AND source = :source) AND o.id = :id AND o.source = :source AND (SELECT 1 FROM sendoff_outbox_fanned_out m WHERE m.seq = o.seq AND m.created_at = o.created_at) IS NULL
     UNION ALL SELECT 2, d.seq, d.subscriber, CASE WHEN d.claim IS NOT NULL THEN 'running' WHEN d.state = 'parked' THEN 'waiting' ELSE d.state END FROM sendoff_outbox_delivery AS d INDEXED BY sendoff_outbox_delivery_id WHERE d.id = :id AND d.source = :source AND d.give_up IS NULL
     UNION ALL SELECT 3, e.seq, e.subscriber, CASE e.outcome WHEN 'duplicate' THEN 'handled' ELSE e.outcome END FROM sendoff_outbox_outcome AS e INDEXED BY sendoff_outbox_outcome_id WHERE e.id = :id AND e.source = :source
-    UNION ALL SELECT 4, t.sent_at, '', 'skipped' FROM sendoff_outbox_abort t WHERE t.id = :id AND t.source = :source AND t.is_deleted = 1 AND t.settled_at + 0 = 0
+    UNION ALL SELECT 4, t.sent_at, '', 'skipped' FROM sendoff_outbox_abort t WHERE t.id = :id AND t.source = :source AND t.is_deleted = 1 AND (SELECT 1 FROM sendoff_outbox_outcome AS e INDEXED BY sendoff_outbox_outcome_id WHERE e.id = t.id AND e.source = t.source AND e.sent_at > t.sent_at LIMIT 1) IS NULL AND t.settled_at + 0 = 0
 ) c) c
   LEFT JOIN sendoff_outbox AS o NOT INDEXED ON c.part = 1 AND o.seq = c.seq
   LEFT JOIN sendoff_outbox_delivery AS d NOT INDEXED ON c.part = 2 AND d.seq = c.seq

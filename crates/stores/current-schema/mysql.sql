@@ -221,7 +221,7 @@ CREATE TABLE sendoff_outbox_abort (
     settled_at bigint NOT NULL DEFAULT '0',
     message_seq bigint NOT NULL,
     is_deleted bigint NOT NULL,
-    created_at bigint,
+    due_at bigint,
     topic varbinary(256) NOT NULL,
     key varbinary(1025),
     PRIMARY KEY (id, source, sent_at),

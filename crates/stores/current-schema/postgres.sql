@@ -274,7 +274,7 @@ CREATE TABLE sendoff.outbox_abort (
     settled_at bigint NOT NULL DEFAULT 0,
     message_seq bigint NOT NULL,
     is_deleted bigint NOT NULL,
-    created_at bigint,
+    due_at bigint,
     id text COLLATE "C" NOT NULL,
     source text COLLATE "C" NOT NULL,
     topic text COLLATE "C" NOT NULL,
@@ -2924,6 +2924,7 @@ CREATE OR REPLACE FUNCTION sendoff.delivery_keep_result(seq bigint, claim bigint
  SECURITY DEFINER
  SET search_path TO 'pg_catalog', 'pg_temp'
  SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
  SET jit TO 'off'
 AS $function$
 #variable_conflict use_column
@@ -3168,6 +3169,7 @@ CREATE OR REPLACE FUNCTION sendoff.outbox_abort(id text, source text DEFAULT 'sq
  SECURITY DEFINER
  SET search_path TO 'pg_catalog', 'pg_temp'
  SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
  SET jit TO 'off'
 AS $function$
 #variable_conflict use_column
@@ -3192,9 +3194,10 @@ SELECT m.sent_at, max(m.created_at) AS created_at, max(m.message_seq) AS message
 ) m GROUP BY m.sent_at
     LOOP
         was_delayed := coalesce(was_delayed, sendoff.cancel($1, $2));
-INSERT INTO sendoff.outbox_abort (id, source, sent_at, requested_at, message_seq, is_deleted, created_at, topic, key)
-SELECT $1, $2, m.sent_at, (SELECT (extract(epoch FROM statement_timestamp()) * 1000000)::bigint), m.message_seq, CASE WHEN m.message_seq > 0 THEN was_delayed::integer ELSE 0 END,
-       nullif(m.created_at, 0), m.topic, nullif(m.key, '')
+INSERT INTO sendoff.outbox_abort (id, source, sent_at, due_at, is_deleted, requested_at, message_seq, topic, key)
+SELECT $1, $2, CASE WHEN m.message_seq > 0 AND was_delayed::integer = 1 THEN m.created_at ELSE m.sent_at END,
+       CASE WHEN m.message_seq > 0 AND was_delayed::integer = 1 THEN m.sent_at END, CASE WHEN m.message_seq > 0 AND was_delayed::integer = 1 THEN 1 ELSE 0 END,
+       (SELECT (extract(epoch FROM statement_timestamp()) * 1000000)::bigint), m.message_seq, m.topic, nullif(m.key, '')
   FROM (SELECT message.sent_at, message.created_at, message.message_seq, message.topic, message.key) m WHERE true
 ON CONFLICT DO NOTHING;
     END LOOP;
@@ -3219,9 +3222,9 @@ BEGIN
         RAISE invalid_parameter_value USING MESSAGE = 'max_rows must be between 1 and 1000';
     END IF;
 
-    IF with_bodies AND NOT (SELECT bool_and(has_column_privilege(caller, t.oid, c.name, 'SELECT'))
-                              FROM (VALUES (to_regclass('sendoff.outbox')), (to_regclass('sendoff.outbox_delivery'))) AS t (oid),
-                                   (VALUES ('headers'), ('body')) AS c (name)) THEN
+    IF with_bodies AND (SELECT bool_and(has_column_privilege(caller, t.oid, c.name, 'SELECT'))
+                          FROM (VALUES (to_regclass('sendoff.outbox')), (to_regclass('sendoff.outbox_delivery'))) AS t (oid),
+                               (VALUES ('headers'), ('body')) AS c (name)) IS NOT TRUE THEN
         RAISE insufficient_privilege USING MESSAGE =
             'reading bodies needs SELECT on the columns headers and body of the tables outbox and outbox_delivery';
     END IF;
@@ -3233,6 +3236,7 @@ CREATE OR REPLACE FUNCTION sendoff.outbox_count_messages(subscriber text DEFAULT
  STABLE SECURITY DEFINER
  SET search_path TO 'pg_catalog', 'pg_temp'
  SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
  SET jit TO 'off'
 AS $function$
 SELECT c.state, CAST(sum(c.messages) AS bigint) AS messages, CASE WHEN max(c.searched) = 10001 THEN 1 ELSE 0 END AS is_capped FROM (
@@ -3414,6 +3418,7 @@ CREATE OR REPLACE FUNCTION sendoff.outbox_list_messages(subscriber text DEFAULT 
  STABLE SECURITY DEFINER
  SET search_path TO 'pg_catalog', 'pg_temp'
  SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
  SET jit TO 'off'
 AS $function$
 SELECT sendoff.outbox_check_listing($2, $5, $6, $7);
@@ -3429,7 +3434,7 @@ WITH found AS (
                 WHEN length(o.topic) - length(replace(o.topic, '.', '')) > length(s.topic) - length(replace(s.topic, '.', '')) AND s.topic <> '>' AND right(s.topic, 2) <> '.>' THEN false
                 ELSE NOT EXISTS (SELECT FROM unnest(string_to_array(s.topic, '.'), string_to_array(o.topic, '.')) AS t (wanted, token)
                                   WHERE t.wanted NOT IN ('*', '>') AND t.wanted <> t.token) END)) AND (SELECT 1 FROM sendoff.outbox_fanned_out m WHERE m.seq = o.seq AND m.created_at = (extract(epoch FROM o.created_at) * 1000000)::bigint) IS NULL THEN 1 ELSE 0 END AS is_match
-          FROM sendoff.outbox AS o WHERE ($2 IS NULL OR $2 IN ('delayed')) AND o.seq < coalesce(split_part($5, '-', 1)::bigint, 9223372036854775807) ORDER BY o.seq DESC LIMIT 10001
+          FROM sendoff.outbox AS o WHERE ($2 IS NULL OR $2 IN ('delayed')) AND o.seq < coalesce(split_part($5, '-', 1)::bigint, 999999999999999999) ORDER BY o.seq DESC LIMIT 10001
     ) s) s WHERE s.is_match = 1 OR s.n = 10001  LIMIT 1001) s
     UNION ALL SELECT 1, s.seq, CASE WHEN s.n = 10001 THEN 1 ELSE 0 END FROM (SELECT s.seq, s.n FROM (SELECT s.*, row_number() OVER () AS n FROM (
         SELECT o.seq, CASE WHEN ($3 IS NULL OR o.topic = $3) AND ($4 IS NULL OR o.key = $4) AND ($2 IS NULL OR CASE WHEN o.quarantined_at IS NOT NULL THEN 'quarantined'
@@ -3444,7 +3449,7 @@ WITH found AS (
           FROM sendoff.outbox AS o WHERE $2 IN ('waiting') AND NOT (SELECT count(*) FROM (SELECT seq FROM (SELECT w.seq FROM sendoff.outbox AS w WHERE due_at IS NULL AND retry_at IS NULL AND quarantined_at IS NULL AND NOT held LIMIT 10001) w
                 UNION SELECT seq FROM (SELECT w.seq FROM sendoff.outbox AS w WHERE (due_at IS NOT NULL OR retry_at IS NOT NULL) AND quarantined_at IS NULL AND NOT held AND lane = ANY (ARRAY(SELECT l.lane FROM sendoff.lane l)) AND coalesce(retry_at, due_at) <= statement_timestamp() LIMIT 10001) w
                 UNION SELECT seq FROM (SELECT w.seq FROM sendoff.outbox AS w WHERE held LIMIT 10001) w
-                UNION SELECT seq FROM (SELECT w.seq FROM sendoff.outbox AS w WHERE retry_at IS NOT NULL OR quarantined_at IS NOT NULL LIMIT 10001) w) u) < 10001 AND o.seq < coalesce(split_part($5, '-', 1)::bigint, 9223372036854775807) ORDER BY o.seq DESC LIMIT 10001
+                UNION SELECT seq FROM (SELECT w.seq FROM sendoff.outbox AS w WHERE retry_at IS NOT NULL OR quarantined_at IS NOT NULL LIMIT 10001) w) u) < 10001 AND o.seq < coalesce(split_part($5, '-', 1)::bigint, 999999999999999999) ORDER BY o.seq DESC LIMIT 10001
     ) s) s WHERE s.is_match = 1 OR s.n = 10001  LIMIT 1001) s
     UNION ALL SELECT 1, s.seq, CASE WHEN s.n = 10001 THEN 1 ELSE 0 END FROM (SELECT s.seq, s.n FROM (SELECT s.*, row_number() OVER () AS n FROM (
         SELECT o.seq, CASE WHEN ($3 IS NULL OR o.topic = $3) AND ($4 IS NULL OR o.key = $4) AND ($2 IS NULL OR CASE WHEN o.quarantined_at IS NOT NULL THEN 'quarantined'
@@ -3462,7 +3467,7 @@ WITH found AS (
                 UNION SELECT seq FROM (SELECT w.seq FROM sendoff.outbox AS w WHERE retry_at IS NOT NULL OR quarantined_at IS NOT NULL LIMIT 10001) w) u CROSS JOIN LATERAL (SELECT * FROM sendoff.outbox AS o WHERE o.seq = u.seq OFFSET 0) AS o WHERE $2 IN ('waiting') AND (SELECT count(*) FROM (SELECT seq FROM (SELECT w.seq FROM sendoff.outbox AS w WHERE due_at IS NULL AND retry_at IS NULL AND quarantined_at IS NULL AND NOT held LIMIT 10001) w
                 UNION SELECT seq FROM (SELECT w.seq FROM sendoff.outbox AS w WHERE (due_at IS NOT NULL OR retry_at IS NOT NULL) AND quarantined_at IS NULL AND NOT held AND lane = ANY (ARRAY(SELECT l.lane FROM sendoff.lane l)) AND coalesce(retry_at, due_at) <= statement_timestamp() LIMIT 10001) w
                 UNION SELECT seq FROM (SELECT w.seq FROM sendoff.outbox AS w WHERE held LIMIT 10001) w
-                UNION SELECT seq FROM (SELECT w.seq FROM sendoff.outbox AS w WHERE retry_at IS NOT NULL OR quarantined_at IS NOT NULL LIMIT 10001) w) u) < 10001 AND u.seq < coalesce(split_part($5, '-', 1)::bigint, 9223372036854775807) ORDER BY u.seq DESC LIMIT 10001
+                UNION SELECT seq FROM (SELECT w.seq FROM sendoff.outbox AS w WHERE retry_at IS NOT NULL OR quarantined_at IS NOT NULL LIMIT 10001) w) u) < 10001 AND u.seq < coalesce(split_part($5, '-', 1)::bigint, 999999999999999999) ORDER BY u.seq DESC LIMIT 10001
     ) s) s WHERE s.is_match = 1 OR s.n = 10001  LIMIT 1001) s
     UNION ALL SELECT 1, s.seq, CASE WHEN s.n = 10001 THEN 1 ELSE 0 END FROM (SELECT s.seq, s.n FROM (SELECT s.*, row_number() OVER () AS n FROM (
         SELECT o.seq, CASE WHEN ($3 IS NULL OR o.topic = $3) AND ($4 IS NULL OR o.key = $4) AND ($2 IS NULL OR CASE WHEN o.quarantined_at IS NOT NULL THEN 'quarantined'
@@ -3474,75 +3479,75 @@ WITH found AS (
                 WHEN length(o.topic) - length(replace(o.topic, '.', '')) > length(s.topic) - length(replace(s.topic, '.', '')) AND s.topic <> '>' AND right(s.topic, 2) <> '.>' THEN false
                 ELSE NOT EXISTS (SELECT FROM unnest(string_to_array(s.topic, '.'), string_to_array(o.topic, '.')) AS t (wanted, token)
                                   WHERE t.wanted NOT IN ('*', '>') AND t.wanted <> t.token) END)) AND (SELECT 1 FROM sendoff.outbox_fanned_out m WHERE m.seq = o.seq AND m.created_at = (extract(epoch FROM o.created_at) * 1000000)::bigint) IS NULL THEN 1 ELSE 0 END AS is_match
-          FROM sendoff.outbox AS o WHERE $2 IN ('quarantined') AND o.quarantined_at IS NOT NULL AND o.seq < coalesce(split_part($5, '-', 1)::bigint, 9223372036854775807) ORDER BY o.seq DESC LIMIT 10001
+          FROM sendoff.outbox AS o WHERE $2 IN ('quarantined') AND o.quarantined_at IS NOT NULL AND o.seq < coalesce(split_part($5, '-', 1)::bigint, 999999999999999999) ORDER BY o.seq DESC LIMIT 10001
     ) s) s WHERE s.is_match = 1 OR s.n = 10001  LIMIT 1001) s
     UNION ALL SELECT 2, s.seq, CASE WHEN s.n = 10001 THEN 1 ELSE 0 END FROM (SELECT s.seq, s.n FROM (SELECT s.*, row_number() OVER () AS n FROM (
         SELECT d.seq, CASE WHEN ($3 IS NULL OR d.topic = $3) AND ($4 IS NULL OR d.key = $4) AND ($2 IS NULL OR CASE WHEN d.claim IS NOT NULL THEN 'running' WHEN d.state = 'parked' THEN 'waiting' ELSE d.state END = $2) AND ($1 IS NULL OR d.subscriber = $1) AND d.give_up IS NULL THEN 1 ELSE 0 END AS is_match
-          FROM sendoff.outbox_delivery AS d WHERE ($2 IS NULL OR $2 IN ('quarantined', 'retrying', 'running', 'waiting')) AND $4 IS NOT NULL AND (d.key, d.seq) < ($4, coalesce(split_part($5, '-', 2)::bigint, 9223372036854775807)) AND d.key >= $4 ORDER BY d.key DESC, d.seq DESC LIMIT 10001
+          FROM sendoff.outbox_delivery AS d WHERE ($2 IS NULL OR $2 IN ('quarantined', 'retrying', 'running', 'waiting')) AND $4 IS NOT NULL AND (d.key, d.seq) < ($4, coalesce(split_part($5, '-', 2)::bigint, 999999999999999999)) AND d.key >= $4 ORDER BY d.key DESC, d.seq DESC LIMIT 10001
     ) s) s WHERE s.is_match = 1 OR s.n = 10001  LIMIT 1001) s
     UNION ALL SELECT 2, s.seq, CASE WHEN s.n = 10001 THEN 1 ELSE 0 END FROM (SELECT s.seq, s.n FROM (SELECT s.*, row_number() OVER () AS n FROM (
         SELECT d.seq, CASE WHEN ($3 IS NULL OR d.topic = $3) AND ($4 IS NULL OR d.key = $4) AND ($2 IS NULL OR CASE WHEN d.claim IS NOT NULL THEN 'running' WHEN d.state = 'parked' THEN 'waiting' ELSE d.state END = $2) AND ($1 IS NULL OR d.subscriber = $1) AND d.give_up IS NULL THEN 1 ELSE 0 END AS is_match
-          FROM sendoff.outbox_delivery AS d WHERE $2 IN ('running') AND $4 IS NULL AND d.claim IS NOT NULL AND d.seq + 0 < coalesce(split_part($5, '-', 2)::bigint, 9223372036854775807) ORDER BY d.seq + 0 DESC LIMIT 10001
+          FROM sendoff.outbox_delivery AS d WHERE $2 IN ('running') AND $4 IS NULL AND d.claim IS NOT NULL AND d.seq + 0 < coalesce(split_part($5, '-', 2)::bigint, 999999999999999999) ORDER BY d.seq + 0 DESC LIMIT 10001
     ) s) s WHERE s.is_match = 1 OR s.n = 10001  LIMIT 1001) s
     UNION ALL SELECT 2, s.seq, CASE WHEN s.n = 10001 THEN 1 ELSE 0 END FROM (SELECT s.seq, s.n FROM (SELECT s.*, row_number() OVER () AS n FROM (
         SELECT d.seq, CASE WHEN ($3 IS NULL OR d.topic = $3) AND ($4 IS NULL OR d.key = $4) AND ($2 IS NULL OR CASE WHEN d.claim IS NOT NULL THEN 'running' WHEN d.state = 'parked' THEN 'waiting' ELSE d.state END = $2) AND ($1 IS NULL OR d.subscriber = $1) AND d.give_up IS NULL THEN 1 ELSE 0 END AS is_match
-          FROM sendoff.outbox_delivery AS d WHERE ($2 IS NULL OR $2 IN ('waiting')) AND $4 IS NULL AND $1 IS NOT NULL AND d.state = 'waiting' AND (d.subscriber, d.seq) < ($1, coalesce(split_part($5, '-', 2)::bigint, 9223372036854775807)) AND d.subscriber >= $1 ORDER BY d.subscriber DESC, d.seq DESC LIMIT 10001
+          FROM sendoff.outbox_delivery AS d WHERE ($2 IS NULL OR $2 IN ('waiting')) AND $4 IS NULL AND $1 IS NOT NULL AND d.state = 'waiting' AND (d.subscriber, d.seq) < ($1, coalesce(split_part($5, '-', 2)::bigint, 999999999999999999)) AND d.subscriber >= $1 ORDER BY d.subscriber DESC, d.seq DESC LIMIT 10001
     ) s) s WHERE s.is_match = 1 OR s.n = 10001  LIMIT 1001) s
     UNION ALL SELECT 2, s.seq, CASE WHEN s.n = 10001 THEN 1 ELSE 0 END FROM (SELECT s.seq, s.n FROM (SELECT s.*, row_number() OVER () AS n FROM (
         SELECT d.seq, CASE WHEN ($3 IS NULL OR d.topic = $3) AND ($4 IS NULL OR d.key = $4) AND ($2 IS NULL OR CASE WHEN d.claim IS NOT NULL THEN 'running' WHEN d.state = 'parked' THEN 'waiting' ELSE d.state END = $2) AND ($1 IS NULL OR d.subscriber = $1) AND d.give_up IS NULL THEN 1 ELSE 0 END AS is_match
-          FROM sendoff.outbox_delivery AS d WHERE ($2 IS NULL OR $2 IN ('waiting')) AND $4 IS NULL AND $1 IS NULL AND (d.state, d.seq) < ('waiting', coalesce(split_part($5, '-', 2)::bigint, 9223372036854775807)) AND d.state >= 'waiting' ORDER BY d.state DESC, d.seq DESC LIMIT 10001
+          FROM sendoff.outbox_delivery AS d WHERE ($2 IS NULL OR $2 IN ('waiting')) AND $4 IS NULL AND $1 IS NULL AND (d.state, d.seq) < ('waiting', coalesce(split_part($5, '-', 2)::bigint, 999999999999999999)) AND d.state >= 'waiting' ORDER BY d.state DESC, d.seq DESC LIMIT 10001
     ) s) s WHERE s.is_match = 1 OR s.n = 10001  LIMIT 1001) s
     UNION ALL SELECT 2, s.seq, CASE WHEN s.n = 10001 THEN 1 ELSE 0 END FROM (SELECT s.seq, s.n FROM (SELECT s.*, row_number() OVER () AS n FROM (
         SELECT d.seq, CASE WHEN ($3 IS NULL OR d.topic = $3) AND ($4 IS NULL OR d.key = $4) AND ($2 IS NULL OR CASE WHEN d.claim IS NOT NULL THEN 'running' WHEN d.state = 'parked' THEN 'waiting' ELSE d.state END = $2) AND ($1 IS NULL OR d.subscriber = $1) AND d.give_up IS NULL THEN 1 ELSE 0 END AS is_match
-          FROM sendoff.outbox_delivery AS d WHERE ($2 IS NULL OR $2 IN ('waiting')) AND $4 IS NULL AND $1 IS NOT NULL AND d.state = 'parked' AND (d.subscriber, d.seq) < ($1, coalesce(split_part($5, '-', 2)::bigint, 9223372036854775807)) AND d.subscriber >= $1 ORDER BY d.subscriber DESC, d.seq DESC LIMIT 10001
+          FROM sendoff.outbox_delivery AS d WHERE ($2 IS NULL OR $2 IN ('waiting')) AND $4 IS NULL AND $1 IS NOT NULL AND d.state = 'parked' AND (d.subscriber, d.seq) < ($1, coalesce(split_part($5, '-', 2)::bigint, 999999999999999999)) AND d.subscriber >= $1 ORDER BY d.subscriber DESC, d.seq DESC LIMIT 10001
     ) s) s WHERE s.is_match = 1 OR s.n = 10001  LIMIT 1001) s
     UNION ALL SELECT 2, s.seq, CASE WHEN s.n = 10001 THEN 1 ELSE 0 END FROM (SELECT s.seq, s.n FROM (SELECT s.*, row_number() OVER () AS n FROM (
         SELECT d.seq, CASE WHEN ($3 IS NULL OR d.topic = $3) AND ($4 IS NULL OR d.key = $4) AND ($2 IS NULL OR CASE WHEN d.claim IS NOT NULL THEN 'running' WHEN d.state = 'parked' THEN 'waiting' ELSE d.state END = $2) AND ($1 IS NULL OR d.subscriber = $1) AND d.give_up IS NULL THEN 1 ELSE 0 END AS is_match
-          FROM sendoff.outbox_delivery AS d WHERE ($2 IS NULL OR $2 IN ('waiting')) AND $4 IS NULL AND $1 IS NULL AND (d.state, d.seq) < ('parked', coalesce(split_part($5, '-', 2)::bigint, 9223372036854775807)) AND d.state >= 'parked' ORDER BY d.state DESC, d.seq DESC LIMIT 10001
+          FROM sendoff.outbox_delivery AS d WHERE ($2 IS NULL OR $2 IN ('waiting')) AND $4 IS NULL AND $1 IS NULL AND (d.state, d.seq) < ('parked', coalesce(split_part($5, '-', 2)::bigint, 999999999999999999)) AND d.state >= 'parked' ORDER BY d.state DESC, d.seq DESC LIMIT 10001
     ) s) s WHERE s.is_match = 1 OR s.n = 10001  LIMIT 1001) s
     UNION ALL SELECT 2, s.seq, CASE WHEN s.n = 10001 THEN 1 ELSE 0 END FROM (SELECT s.seq, s.n FROM (SELECT s.*, row_number() OVER () AS n FROM (
         SELECT d.seq, CASE WHEN ($3 IS NULL OR d.topic = $3) AND ($4 IS NULL OR d.key = $4) AND ($2 IS NULL OR CASE WHEN d.claim IS NOT NULL THEN 'running' WHEN d.state = 'parked' THEN 'waiting' ELSE d.state END = $2) AND ($1 IS NULL OR d.subscriber = $1) AND d.give_up IS NULL THEN 1 ELSE 0 END AS is_match
-          FROM sendoff.outbox_delivery AS d WHERE ($2 IS NULL OR $2 IN ('retrying')) AND $4 IS NULL AND $1 IS NOT NULL AND d.state = 'retrying' AND (d.subscriber, d.seq) < ($1, coalesce(split_part($5, '-', 2)::bigint, 9223372036854775807)) AND d.subscriber >= $1 ORDER BY d.subscriber DESC, d.seq DESC LIMIT 10001
+          FROM sendoff.outbox_delivery AS d WHERE ($2 IS NULL OR $2 IN ('retrying')) AND $4 IS NULL AND $1 IS NOT NULL AND d.state = 'retrying' AND (d.subscriber, d.seq) < ($1, coalesce(split_part($5, '-', 2)::bigint, 999999999999999999)) AND d.subscriber >= $1 ORDER BY d.subscriber DESC, d.seq DESC LIMIT 10001
     ) s) s WHERE s.is_match = 1 OR s.n = 10001  LIMIT 1001) s
     UNION ALL SELECT 2, s.seq, CASE WHEN s.n = 10001 THEN 1 ELSE 0 END FROM (SELECT s.seq, s.n FROM (SELECT s.*, row_number() OVER () AS n FROM (
         SELECT d.seq, CASE WHEN ($3 IS NULL OR d.topic = $3) AND ($4 IS NULL OR d.key = $4) AND ($2 IS NULL OR CASE WHEN d.claim IS NOT NULL THEN 'running' WHEN d.state = 'parked' THEN 'waiting' ELSE d.state END = $2) AND ($1 IS NULL OR d.subscriber = $1) AND d.give_up IS NULL THEN 1 ELSE 0 END AS is_match
-          FROM sendoff.outbox_delivery AS d WHERE ($2 IS NULL OR $2 IN ('retrying')) AND $4 IS NULL AND $1 IS NULL AND (d.state, d.seq) < ('retrying', coalesce(split_part($5, '-', 2)::bigint, 9223372036854775807)) AND d.state >= 'retrying' ORDER BY d.state DESC, d.seq DESC LIMIT 10001
+          FROM sendoff.outbox_delivery AS d WHERE ($2 IS NULL OR $2 IN ('retrying')) AND $4 IS NULL AND $1 IS NULL AND (d.state, d.seq) < ('retrying', coalesce(split_part($5, '-', 2)::bigint, 999999999999999999)) AND d.state >= 'retrying' ORDER BY d.state DESC, d.seq DESC LIMIT 10001
     ) s) s WHERE s.is_match = 1 OR s.n = 10001  LIMIT 1001) s
     UNION ALL SELECT 2, s.seq, CASE WHEN s.n = 10001 THEN 1 ELSE 0 END FROM (SELECT s.seq, s.n FROM (SELECT s.*, row_number() OVER () AS n FROM (
         SELECT d.seq, CASE WHEN ($3 IS NULL OR d.topic = $3) AND ($4 IS NULL OR d.key = $4) AND ($2 IS NULL OR CASE WHEN d.claim IS NOT NULL THEN 'running' WHEN d.state = 'parked' THEN 'waiting' ELSE d.state END = $2) AND ($1 IS NULL OR d.subscriber = $1) AND d.give_up IS NULL THEN 1 ELSE 0 END AS is_match
-          FROM sendoff.outbox_delivery AS d WHERE ($2 IS NULL OR $2 IN ('quarantined')) AND $4 IS NULL AND $1 IS NOT NULL AND d.state = 'quarantined' AND (d.subscriber, d.seq) < ($1, coalesce(split_part($5, '-', 2)::bigint, 9223372036854775807)) AND d.subscriber >= $1 ORDER BY d.subscriber DESC, d.seq DESC LIMIT 10001
+          FROM sendoff.outbox_delivery AS d WHERE ($2 IS NULL OR $2 IN ('quarantined')) AND $4 IS NULL AND $1 IS NOT NULL AND d.state = 'quarantined' AND (d.subscriber, d.seq) < ($1, coalesce(split_part($5, '-', 2)::bigint, 999999999999999999)) AND d.subscriber >= $1 ORDER BY d.subscriber DESC, d.seq DESC LIMIT 10001
     ) s) s WHERE s.is_match = 1 OR s.n = 10001  LIMIT 1001) s
     UNION ALL SELECT 2, s.seq, CASE WHEN s.n = 10001 THEN 1 ELSE 0 END FROM (SELECT s.seq, s.n FROM (SELECT s.*, row_number() OVER () AS n FROM (
         SELECT d.seq, CASE WHEN ($3 IS NULL OR d.topic = $3) AND ($4 IS NULL OR d.key = $4) AND ($2 IS NULL OR CASE WHEN d.claim IS NOT NULL THEN 'running' WHEN d.state = 'parked' THEN 'waiting' ELSE d.state END = $2) AND ($1 IS NULL OR d.subscriber = $1) AND d.give_up IS NULL THEN 1 ELSE 0 END AS is_match
-          FROM sendoff.outbox_delivery AS d WHERE ($2 IS NULL OR $2 IN ('quarantined')) AND $4 IS NULL AND $1 IS NULL AND (d.state, d.seq) < ('quarantined', coalesce(split_part($5, '-', 2)::bigint, 9223372036854775807)) AND d.state >= 'quarantined' ORDER BY d.state DESC, d.seq DESC LIMIT 10001
+          FROM sendoff.outbox_delivery AS d WHERE ($2 IS NULL OR $2 IN ('quarantined')) AND $4 IS NULL AND $1 IS NULL AND (d.state, d.seq) < ('quarantined', coalesce(split_part($5, '-', 2)::bigint, 999999999999999999)) AND d.state >= 'quarantined' ORDER BY d.state DESC, d.seq DESC LIMIT 10001
     ) s) s WHERE s.is_match = 1 OR s.n = 10001  LIMIT 1001) s
     UNION ALL SELECT 3, s.seq, CASE WHEN s.n = 10001 THEN 1 ELSE 0 END FROM (SELECT s.seq, s.n FROM (SELECT s.*, row_number() OVER () AS n FROM (
         SELECT e.seq, CASE WHEN ($3 IS NULL OR e.topic = $3) AND ($4 IS NULL OR e.key = $4) AND ($2 IS NULL OR CASE e.outcome WHEN 'duplicate' THEN 'handled' ELSE e.outcome END = $2) AND ($1 IS NULL OR e.subscriber = $1) THEN 1 ELSE 0 END AS is_match
-          FROM sendoff.outbox_outcome AS e WHERE ($2 IS NULL OR $2 IN ('discarded', 'skipped', 'superseded', 'handled')) AND $4 IS NOT NULL AND (e.key, e.seq) < ($4, coalesce(split_part($5, '-', 3)::bigint, 9223372036854775807)) AND e.key >= $4 ORDER BY e.key DESC, e.seq DESC LIMIT 10001
+          FROM sendoff.outbox_outcome AS e WHERE ($2 IS NULL OR $2 IN ('discarded', 'skipped', 'superseded', 'handled')) AND $4 IS NOT NULL AND (e.key, e.seq) < ($4, coalesce(split_part($5, '-', 3)::bigint, 999999999999999999) - 10000000000000000) AND e.key >= $4 ORDER BY e.key DESC, e.seq DESC LIMIT 10001
     ) s) s WHERE s.is_match = 1 OR s.n = 10001  LIMIT 1001) s
     UNION ALL SELECT 3, s.seq, CASE WHEN s.n = 10001 THEN 1 ELSE 0 END FROM (SELECT s.seq, s.n FROM (SELECT s.*, row_number() OVER () AS n FROM (
         SELECT e.seq, CASE WHEN ($3 IS NULL OR e.topic = $3) AND ($4 IS NULL OR e.key = $4) AND ($2 IS NULL OR CASE e.outcome WHEN 'duplicate' THEN 'handled' ELSE e.outcome END = $2) AND ($1 IS NULL OR e.subscriber = $1) THEN 1 ELSE 0 END AS is_match
-          FROM sendoff.outbox_outcome AS e WHERE ($2 IS NULL OR $2 IN ('handled')) AND $4 IS NULL AND $1 IS NOT NULL AND (e.subscriber, e.seq) < ($1, coalesce(split_part($5, '-', 3)::bigint, 9223372036854775807)) AND e.subscriber >= $1 ORDER BY e.subscriber DESC, e.seq DESC LIMIT 10001
+          FROM sendoff.outbox_outcome AS e WHERE ($2 IS NULL OR $2 IN ('handled')) AND $4 IS NULL AND $1 IS NOT NULL AND (e.subscriber, e.seq) < ($1, coalesce(split_part($5, '-', 3)::bigint, 999999999999999999) - 10000000000000000) AND e.subscriber >= $1 ORDER BY e.subscriber DESC, e.seq DESC LIMIT 10001
     ) s) s WHERE s.is_match = 1 OR s.n = 10001  LIMIT 1001) s
     UNION ALL SELECT 3, s.seq, CASE WHEN s.n = 10001 THEN 1 ELSE 0 END FROM (SELECT s.seq, s.n FROM (SELECT s.*, row_number() OVER () AS n FROM (
         SELECT e.seq, CASE WHEN ($3 IS NULL OR e.topic = $3) AND ($4 IS NULL OR e.key = $4) AND ($2 IS NULL OR CASE e.outcome WHEN 'duplicate' THEN 'handled' ELSE e.outcome END = $2) AND ($1 IS NULL OR e.subscriber = $1) THEN 1 ELSE 0 END AS is_match
-          FROM sendoff.outbox_outcome AS e WHERE ($2 IS NULL OR $2 IN ('handled')) AND $4 IS NULL AND $1 IS NULL AND $3 IS NOT NULL AND (e.topic, e.seq) < ($3, coalesce(split_part($5, '-', 3)::bigint, 9223372036854775807)) AND e.topic >= $3 ORDER BY e.topic DESC, e.seq DESC LIMIT 10001
+          FROM sendoff.outbox_outcome AS e WHERE ($2 IS NULL OR $2 IN ('handled')) AND $4 IS NULL AND $1 IS NULL AND $3 IS NOT NULL AND (e.topic, e.seq) < ($3, coalesce(split_part($5, '-', 3)::bigint, 999999999999999999) - 10000000000000000) AND e.topic >= $3 ORDER BY e.topic DESC, e.seq DESC LIMIT 10001
     ) s) s WHERE s.is_match = 1 OR s.n = 10001  LIMIT 1001) s
     UNION ALL SELECT 3, s.seq, CASE WHEN s.n = 10001 THEN 1 ELSE 0 END FROM (SELECT s.seq, s.n FROM (SELECT s.*, row_number() OVER () AS n FROM (
         SELECT e.seq, CASE WHEN ($3 IS NULL OR e.topic = $3) AND ($4 IS NULL OR e.key = $4) AND ($2 IS NULL OR CASE e.outcome WHEN 'duplicate' THEN 'handled' ELSE e.outcome END = $2) AND ($1 IS NULL OR e.subscriber = $1) THEN 1 ELSE 0 END AS is_match
-          FROM sendoff.outbox_outcome AS e WHERE ($2 IS NULL OR $2 IN ('handled')) AND $4 IS NULL AND $1 IS NULL AND $3 IS NULL AND e.seq < coalesce(split_part($5, '-', 3)::bigint, 9223372036854775807) ORDER BY e.seq DESC LIMIT 10001
+          FROM sendoff.outbox_outcome AS e WHERE ($2 IS NULL OR $2 IN ('handled')) AND $4 IS NULL AND $1 IS NULL AND $3 IS NULL AND e.seq < coalesce(split_part($5, '-', 3)::bigint, 999999999999999999) - 10000000000000000 ORDER BY e.seq DESC LIMIT 10001
     ) s) s WHERE s.is_match = 1 OR s.n = 10001  LIMIT 1001) s
     UNION ALL SELECT 3, s.seq, CASE WHEN s.n = 10001 THEN 1 ELSE 0 END FROM (SELECT s.seq, s.n FROM (SELECT s.*, row_number() OVER () AS n FROM (
         SELECT e.seq, CASE WHEN ($3 IS NULL OR e.topic = $3) AND ($4 IS NULL OR e.key = $4) AND ($2 IS NULL OR CASE e.outcome WHEN 'duplicate' THEN 'handled' ELSE e.outcome END = $2) AND ($1 IS NULL OR e.subscriber = $1) THEN 1 ELSE 0 END AS is_match
-          FROM sendoff.outbox_outcome AS e WHERE $2 IN ('discarded') AND $4 IS NULL AND e.outcome IN ('discarded', 'skipped', 'superseded') AND (e.outcome, e.seq) < ('discarded', coalesce(split_part($5, '-', 3)::bigint, 9223372036854775807)) AND e.outcome >= 'discarded' ORDER BY e.outcome DESC, e.seq DESC LIMIT 10001
+          FROM sendoff.outbox_outcome AS e WHERE $2 IN ('discarded') AND $4 IS NULL AND e.outcome IN ('discarded', 'skipped', 'superseded') AND (e.outcome, e.seq) < ('discarded', coalesce(split_part($5, '-', 3)::bigint, 999999999999999999) - 10000000000000000) AND e.outcome >= 'discarded' ORDER BY e.outcome DESC, e.seq DESC LIMIT 10001
     ) s) s WHERE s.is_match = 1 OR s.n = 10001  LIMIT 1001) s
     UNION ALL SELECT 3, s.seq, CASE WHEN s.n = 10001 THEN 1 ELSE 0 END FROM (SELECT s.seq, s.n FROM (SELECT s.*, row_number() OVER () AS n FROM (
         SELECT e.seq, CASE WHEN ($3 IS NULL OR e.topic = $3) AND ($4 IS NULL OR e.key = $4) AND ($2 IS NULL OR CASE e.outcome WHEN 'duplicate' THEN 'handled' ELSE e.outcome END = $2) AND ($1 IS NULL OR e.subscriber = $1) THEN 1 ELSE 0 END AS is_match
-          FROM sendoff.outbox_outcome AS e WHERE $2 IN ('skipped') AND $4 IS NULL AND e.outcome IN ('discarded', 'skipped', 'superseded') AND (e.outcome, e.seq) < ('skipped', coalesce(split_part($5, '-', 3)::bigint, 9223372036854775807)) AND e.outcome >= 'skipped' ORDER BY e.outcome DESC, e.seq DESC LIMIT 10001
+          FROM sendoff.outbox_outcome AS e WHERE $2 IN ('skipped') AND $4 IS NULL AND e.outcome IN ('discarded', 'skipped', 'superseded') AND (e.outcome, e.seq) < ('skipped', coalesce(split_part($5, '-', 3)::bigint, 999999999999999999) - 10000000000000000) AND e.outcome >= 'skipped' ORDER BY e.outcome DESC, e.seq DESC LIMIT 10001
     ) s) s WHERE s.is_match = 1 OR s.n = 10001  LIMIT 1001) s
     UNION ALL SELECT 3, s.seq, CASE WHEN s.n = 10001 THEN 1 ELSE 0 END FROM (SELECT s.seq, s.n FROM (SELECT s.*, row_number() OVER () AS n FROM (
         SELECT e.seq, CASE WHEN ($3 IS NULL OR e.topic = $3) AND ($4 IS NULL OR e.key = $4) AND ($2 IS NULL OR CASE e.outcome WHEN 'duplicate' THEN 'handled' ELSE e.outcome END = $2) AND ($1 IS NULL OR e.subscriber = $1) THEN 1 ELSE 0 END AS is_match
-          FROM sendoff.outbox_outcome AS e WHERE $2 IN ('superseded') AND $4 IS NULL AND e.outcome IN ('discarded', 'skipped', 'superseded') AND (e.outcome, e.seq) < ('superseded', coalesce(split_part($5, '-', 3)::bigint, 9223372036854775807)) AND e.outcome >= 'superseded' ORDER BY e.outcome DESC, e.seq DESC LIMIT 10001
+          FROM sendoff.outbox_outcome AS e WHERE $2 IN ('superseded') AND $4 IS NULL AND e.outcome IN ('discarded', 'skipped', 'superseded') AND (e.outcome, e.seq) < ('superseded', coalesce(split_part($5, '-', 3)::bigint, 999999999999999999) - 10000000000000000) AND e.outcome >= 'superseded' ORDER BY e.outcome DESC, e.seq DESC LIMIT 10001
     ) s) s WHERE s.is_match = 1 OR s.n = 10001  LIMIT 1001) s
 ), numbered AS (
     SELECT c.*, row_number() OVER w AS n, sum(c.is_stop) OVER (w ROWS UNBOUNDED PRECEDING) AS stops
@@ -3557,8 +3562,8 @@ WITH found AS (
     SELECT c.*, sum(c.size) OVER (ORDER BY c.place ROWS UNBOUNDED PRECEDING) - c.size AS bytes FROM sized c
 ), continued AS (
     SELECT c.*, concat_ws('-', first_value(CASE WHEN c.part = 1 AND NOT (c.stops = 0 AND c.place <= $6 AND c.bytes < 16777216) THEN c.seq + 1 ELSE 0 END) OVER (ORDER BY CASE WHEN c.part = 1 AND NOT (c.stops = 0 AND c.place <= $6 AND c.bytes < 16777216) THEN c.seq + 1 ELSE 0 END DESC),
-        first_value(CASE WHEN c.part = 2 AND NOT (c.stops = 0 AND c.place <= $6 AND c.bytes < 16777216) THEN c.seq + 1 ELSE 0 END) OVER (ORDER BY CASE WHEN c.part = 2 AND NOT (c.stops = 0 AND c.place <= $6 AND c.bytes < 16777216) THEN c.seq + 1 ELSE 0 END DESC),
-        first_value(CASE WHEN c.part = 3 AND NOT (c.stops = 0 AND c.place <= $6 AND c.bytes < 16777216) THEN c.seq + 1 ELSE 0 END) OVER (ORDER BY CASE WHEN c.part = 3 AND NOT (c.stops = 0 AND c.place <= $6 AND c.bytes < 16777216) THEN c.seq + 1 ELSE 0 END DESC)) AS next FROM summed c
+        CASE WHEN first_value(CASE WHEN c.part < 2 AND c.stops = 0 AND NOT (c.stops = 0 AND c.place <= $6 AND c.bytes < 16777216) THEN 1 ELSE 0 END) OVER (ORDER BY CASE WHEN c.part < 2 AND c.stops = 0 AND NOT (c.stops = 0 AND c.place <= $6 AND c.bytes < 16777216) THEN 1 ELSE 0 END DESC) = 1 THEN coalesce(split_part($5, '-', 2)::bigint, 999999999999999999) ELSE first_value(CASE WHEN c.part = 2 AND NOT (c.stops = 0 AND c.place <= $6 AND c.bytes < 16777216) THEN c.seq + 1 ELSE 0 END) OVER (ORDER BY CASE WHEN c.part = 2 AND NOT (c.stops = 0 AND c.place <= $6 AND c.bytes < 16777216) THEN c.seq + 1 ELSE 0 END DESC) END,
+        CASE WHEN first_value(CASE WHEN c.part < 3 AND c.stops = 0 AND NOT (c.stops = 0 AND c.place <= $6 AND c.bytes < 16777216) THEN 1 ELSE 0 END) OVER (ORDER BY CASE WHEN c.part < 3 AND c.stops = 0 AND NOT (c.stops = 0 AND c.place <= $6 AND c.bytes < 16777216) THEN 1 ELSE 0 END DESC) = 1 THEN coalesce(split_part($5, '-', 3)::bigint, 999999999999999999) ELSE first_value(CASE WHEN c.part = 3 AND NOT (c.stops = 0 AND c.place <= $6 AND c.bytes < 16777216) THEN c.seq + 1 + 10000000000000000 ELSE 0 END) OVER (ORDER BY CASE WHEN c.part = 3 AND NOT (c.stops = 0 AND c.place <= $6 AND c.bytes < 16777216) THEN c.seq + 1 + 10000000000000000 ELSE 0 END DESC) END) AS next FROM summed c
 )
 SELECT CASE c.part
            WHEN 1 THEN o.id
@@ -3599,8 +3604,8 @@ SELECT CASE c.part
            WHEN 3 THEN coalesce(e.created_at, e.sent_at) END AS sent_at,
        CASE c.part
            WHEN 1 THEN CASE WHEN o.due_at > o.created_at THEN CASE WHEN o.due_at IS NOT NULL THEN (extract(epoch FROM least(greatest(o.due_at, 'epoch'), '9999-12-01 00:00+00')) * 1000000)::bigint END END
-           WHEN 2 THEN CASE WHEN d.created_at IS NOT NULL THEN d.sent_at END
-           WHEN 3 THEN CASE WHEN e.created_at IS NOT NULL THEN e.sent_at END END AS due_at,
+           WHEN 2 THEN CASE WHEN d.created_at IS NOT NULL THEN d.sent_at ELSE NULL END
+           WHEN 3 THEN CASE WHEN e.created_at IS NOT NULL THEN e.sent_at ELSE (SELECT a.due_at FROM sendoff.outbox_abort a WHERE a.id = e.id AND a.source = e.source AND a.sent_at = e.sent_at) END END AS due_at,
        CASE c.part
            WHEN 2 THEN CASE WHEN d.claim IS NULL AND d.state = 'retrying' THEN d.run_at END END AS retry_at,
        CASE c.part
@@ -3651,6 +3656,7 @@ CREATE OR REPLACE FUNCTION sendoff.outbox_message_details(id text, source text D
  STABLE SECURITY DEFINER
  SET search_path TO 'pg_catalog', 'pg_temp'
  SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
  SET jit TO 'off'
 AS $function$
 SELECT sendoff.outbox_check_listing(NULL, NULL, 1, $3);
@@ -3697,12 +3703,12 @@ SELECT CASE c.part
            WHEN 1 THEN (extract(epoch FROM o.created_at) * 1000000)::bigint
            WHEN 2 THEN coalesce(d.created_at, d.sent_at)
            WHEN 3 THEN coalesce(e.created_at, e.sent_at)
-           WHEN 4 THEN coalesce(t.created_at, t.sent_at) END AS sent_at,
+           WHEN 4 THEN t.sent_at END AS sent_at,
        CASE c.part
            WHEN 1 THEN CASE WHEN o.due_at > o.created_at THEN CASE WHEN o.due_at IS NOT NULL THEN (extract(epoch FROM least(greatest(o.due_at, 'epoch'), '9999-12-01 00:00+00')) * 1000000)::bigint END END
-           WHEN 2 THEN CASE WHEN d.created_at IS NOT NULL THEN d.sent_at END
-           WHEN 3 THEN CASE WHEN e.created_at IS NOT NULL THEN e.sent_at END
-           WHEN 4 THEN CASE WHEN t.created_at IS NOT NULL THEN t.sent_at END END AS due_at,
+           WHEN 2 THEN CASE WHEN d.created_at IS NOT NULL THEN d.sent_at ELSE NULL END
+           WHEN 3 THEN CASE WHEN e.created_at IS NOT NULL THEN e.sent_at ELSE (SELECT a.due_at FROM sendoff.outbox_abort a WHERE a.id = e.id AND a.source = e.source AND a.sent_at = e.sent_at) END
+           WHEN 4 THEN t.due_at END AS due_at,
        CASE c.part
            WHEN 2 THEN CASE WHEN d.claim IS NULL AND d.state = 'retrying' THEN d.run_at END END AS retry_at,
        CASE c.part
@@ -3733,7 +3739,7 @@ FROM (SELECT c.*, row_number() OVER (PARTITION BY c.subscriber ORDER BY c.part, 
                     ELSE 'waiting' END AS state FROM sendoff.outbox AS o WHERE o.seq = (SELECT seq FROM sendoff.message_key WHERE id = $1 AND source = $2) AND o.id = $1 AND o.source = $2 AND (SELECT 1 FROM sendoff.outbox_fanned_out m WHERE m.seq = o.seq AND m.created_at = (extract(epoch FROM o.created_at) * 1000000)::bigint) IS NULL
     UNION ALL SELECT 2, d.seq, d.subscriber, CASE WHEN d.claim IS NOT NULL THEN 'running' WHEN d.state = 'parked' THEN 'waiting' ELSE d.state END FROM sendoff.outbox_delivery AS d WHERE d.id = $1 AND d.source = $2 AND d.give_up IS NULL
     UNION ALL SELECT 3, e.seq, e.subscriber, CASE e.outcome WHEN 'duplicate' THEN 'handled' ELSE e.outcome END FROM sendoff.outbox_outcome AS e WHERE e.id = $1 AND e.source = $2
-    UNION ALL SELECT 4, t.sent_at, '', 'skipped' FROM sendoff.outbox_abort t WHERE t.id = $1 AND t.source = $2 AND t.is_deleted = 1 AND t.settled_at + 0 = 0
+    UNION ALL SELECT 4, t.sent_at, '', 'skipped' FROM sendoff.outbox_abort t WHERE t.id = $1 AND t.source = $2 AND t.is_deleted = 1 AND (SELECT 1 FROM sendoff.outbox_outcome AS e WHERE e.id = t.id AND e.source = t.source AND e.sent_at > t.sent_at LIMIT 1) IS NULL AND t.settled_at + 0 = 0
 ) c) c
   LEFT JOIN LATERAL (SELECT * FROM sendoff.outbox AS o WHERE c.part = 1 AND o.seq = c.seq OFFSET 0) AS o ON true
   LEFT JOIN LATERAL (SELECT * FROM sendoff.outbox_delivery AS d WHERE c.part = 2 AND d.seq = c.seq OFFSET 0) AS d ON true

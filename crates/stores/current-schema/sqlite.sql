@@ -276,9 +276,10 @@ CREATE TABLE sendoff_outbox_abort (
     settled_at   INTEGER NOT NULL DEFAULT 0,
     -- The message's seq if it was still in the outbox, and otherwise 0.
     message_seq  INTEGER NOT NULL,
-    -- 1 if the message was delayed, and so has been deleted. Its outcomes get created_at, topic and key from here.
+    -- 1 if the message was delayed, and so has been deleted. Its outcomes get their topic, key and due time from here.
+    -- Its sent_at is then not the due time, which a later message with the same id could have too.
     is_deleted   INTEGER NOT NULL,
-    created_at   INTEGER,
+    due_at       INTEGER,
     topic        TEXT NOT NULL,
     key          TEXT,
     PRIMARY KEY (id, source, sent_at)

@@ -9,7 +9,9 @@ use std::time::Duration;
 use sendoff_core::backend::Store;
 use sendoff_core::barrier::Json;
 use sendoff_core::consumer::HandlerError;
-use sendoff_core::store::delivery::{DeliveryFilter, Original, Subscribers};
+use sendoff_core::store::delivery::{
+    Change, DeliveryFilter, DeliveryState, GiveUp, Original, Release, Subscribers, Update,
+};
 use sendoff_core::time::Clock;
 use sendoff_core::worker::{DeliveryDetails, HandlingState, Subscriber, message_details};
 use sendoff_core::{Message, Outbox};
@@ -250,6 +252,92 @@ async fn an_id_that_is_used_again_is_another_message<S: Aborting>() {
     );
 }
 
+async fn a_deleted_message_does_not_affect_the_next_one_with_its_id<S: Aborting>() {
+    let (database, store) = migrated::<S>().await;
+    let worker = worker(&store, &[subscriber(&Calls::default())]);
+    worker.register().await.unwrap();
+
+    let due_at = Clock::system().now() + HOUR;
+    let message = |id| Message::builder("shop", "files").id(id);
+    let delayed = ["same-time", "sooner"].map(|id| message(id).due_at(due_at).build().unwrap());
+    store.admin().send_all(&delayed).await.unwrap();
+    assert!(database.abort("same-time").await && database.abort("sooner").await);
+
+    database.run("DELETE FROM sendoff_message_key").await;
+    // SQLite's clock counts milliseconds.
+    tokio::time::sleep(Duration::from_millis(2)).await;
+    store
+        .admin()
+        .send_all(&[delayed[0].clone(), message("sooner").build().unwrap()])
+        .await
+        .unwrap();
+
+    // The new message ends before a worker has recorded the old one.
+    fan_out(&store, "sooner").await;
+    let deliveries = store.deliveries().unwrap();
+    let row = deliveries.list(&DeliveryFilter::first(1)).await.unwrap().remove(0);
+    deliveries.update(&[Update::new(&row, Change::Complete)]).await.unwrap();
+
+    let check = async || {
+        for (id, state) in
+            [("same-time", HandlingState::Delayed), ("sooner", HandlingState::Handled)]
+        {
+            let new = message_details(&store, "shop", id, false).await.unwrap().unwrap().message;
+            assert_eq!((new.state, new.cancelled_at), (state, None), "{id}");
+        }
+    };
+    check().await;
+    worker.run(until(|| async { !deliveries.peers().await.unwrap().has_aborts })).await;
+    check().await;
+}
+
+async fn an_aborted_message_is_not_given_up<S: Aborting>() {
+    let (database, store) = migrated::<S>().await;
+    let deliveries = store.deliveries().unwrap();
+    let topics = ["files", GiveUp::TOPIC].map(|topic| topic.parse().unwrap());
+    deliveries.register(&Subscribers::one("export", topics.into()), HOUR).await.unwrap();
+
+    for id in ["aborted", "kept"] {
+        send(&store, id, id).await;
+        fan_out(&store, id).await;
+    }
+    assert!(database.abort("aborted").await);
+
+    let mut quarantine = Release::default();
+    quarantine.state = Some(DeliveryState::Quarantined);
+    quarantine.give_up = Some(GiveUp::default());
+    for row in deliveries.list(&DeliveryFilter::first(2)).await.unwrap() {
+        deliveries.update(&[Update::new(&row, quarantine.clone().into())]).await.unwrap();
+    }
+
+    let mut rows = deliveries.list(&DeliveryFilter::first(9)).await.unwrap();
+    rows.retain(|row| row.give_up.is_some());
+    assert_eq!(Vec::from_iter(rows.iter().map(|row| &row.names.id)), ["kept"]);
+}
+
+#[tokio::test]
+async fn a_repeated_abort_that_stays_open_holds_up_no_other_on_mysql() {
+    let (database, store) = migrated::<MySql>().await;
+    let worker = worker(&store, &[subscriber(&Calls::default())]);
+    worker.register().await.unwrap();
+
+    send(&store, "twice", "a").await;
+    assert!(database.abort("twice").await);
+    let mut connection = mysql_async::Conn::from_url(&database.0).await.unwrap();
+    let mut open = connection.start_transaction(Default::default()).await.unwrap();
+    assert!(Outbox::new("shop").abort(&mut open, "twice").await.unwrap());
+
+    let delayed =
+        Message::builder("shop", "files").id("other").due_at(Clock::system().now() + HOUR);
+    store.admin().send_all(&[delayed.build().unwrap()]).await.unwrap();
+    let check = async {
+        reaches(&store, "twice", HandlingState::Skipped).await;
+        assert!(database.abort("other").await);
+        reaches(&store, "other", HandlingState::Skipped).await;
+    };
+    assert_eq!(worker.run(check).await.store_failures, 0);
+}
+
 async fn an_applied_message_is_never_called_skipped<S: Aborting>() {
     let (database, store) = migrated::<S>().await;
     let calls = Calls::default();
@@ -335,6 +423,8 @@ on_each_database!(
     an_unfinished_message_is_skipped_and_frees_its_key,
     a_running_handler_gets_its_signal,
     an_id_that_is_used_again_is_another_message,
+    a_deleted_message_does_not_affect_the_next_one_with_its_id,
+    an_aborted_message_is_not_given_up,
     an_applied_message_is_never_called_skipped,
     an_aborted_update_supersedes_nothing,
     results_and_aborts_expire_with_their_outcomes,

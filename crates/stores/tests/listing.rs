@@ -327,6 +327,16 @@ on_each_database!(
 );
 
 #[tokio::test]
+async fn the_negative_seqs_of_a_drain_are_listed_on_postgres() {
+    let (database, store) = migrated::<Postgres<Direct>>().await;
+    let insert = "INSERT INTO sendoff_outbox_outcome (seq, ended_at, sent_at, attempts, outcome, subscriber, id, source, topic)
+        SELECT n, 1, 1, 0, 'handled', 'export', n, 'shop', 'files' FROM unnest('{-9007199254740992, -2, -1, 0, 1}'::bigint[]) n";
+    database.run(insert).await;
+
+    assert_eq!(ids(&store, |filter| filter.limit = 1).await, "1 0 -1 -2 -9007199254740992");
+}
+
+#[tokio::test]
 async fn the_memory_store_agrees() {
     let memory = Arc::new(MemoryStore::new());
     let store = Store::new(memory.clone()).with_deliveries(memory.deliveries());

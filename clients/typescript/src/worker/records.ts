@@ -1,5 +1,6 @@
 // What a drain reads and writes about deliveries. A worker leaves this to its relay.
 
+import { randomInt } from "node:crypto";
 import type { Dialect } from "../drivers/driver.js";
 import { toDate } from "../message-details.js";
 import { bindText, execute, type Operation, qualified, query, readText } from "../operation.js";
@@ -12,6 +13,8 @@ const INTEGER: Record<Dialect, string> = { postgres: "?::text::bigint", mysql: "
 const TEXT: Record<Dialect, string> = { postgres: "?::text", mysql: "?", sqlite: "?" };
 /** The `sent_at` of a delivery of the outbox's message `o`. With the source and id, it identifies the message. */
 const DELIVERY_TIME = "CASE WHEN o.due_at > o.created_at THEN o.due_at ELSE o.created_at END";
+
+let lastUnusedSeq = -randomInt(2 ** 32, 2 ** 48);
 
 type Privilege = "select" | "insert" | "update";
 
@@ -134,7 +137,7 @@ export class Records {
     const dialect = this.#dialect;
     const aborts = qualified(dialect, "outbox_abort");
     const now = micros(dialect, NOW[dialect]);
-    const copied = `id, source, topic, ${keyColumn(dialect)}, sent_at, created_at`;
+    const copied = `id, source, topic, ${keyColumn(dialect)}, sent_at`;
     const isPending = "settled_at = 0 AND is_deleted = 1";
     const isThis = `id = ${TEXT[dialect]} AND source = ${TEXT[dialect]} AND ${isPending}`;
 
@@ -198,9 +201,9 @@ function outcomeSeq(dialect: Dialect): number | null {
   return dialect === "postgres" ? unusedSeq() : null;
 }
 
-/** It is below the seqs of workers, and rises with the time, which keeps a list in order. */
+/** It is below the seqs of workers, and rises, which keeps a list in order. */
 function unusedSeq(): number {
-  return Math.round((performance.timeOrigin + performance.now()) * 1000) - Number.MAX_SAFE_INTEGER;
+  return ++lastUnusedSeq;
 }
 
 function* hasPrivilege(dialect: Dialect, privilege: Privilege, table: string): Operation<boolean> {

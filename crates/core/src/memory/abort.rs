@@ -21,7 +21,7 @@ impl AbortStore for MemoryDeliveries {
         let aborts = pending.take(rows_max as usize).map(|stored| Abort {
             names: stored.names.clone(),
             sent_at: stored.sent_at,
-            is_deleted: stored.is_deleted,
+            is_deleted: stored.due_at.is_some(),
             is_over: !state.has_message(stored),
         });
         Ok(aborts.collect())
@@ -66,12 +66,7 @@ pub(super) fn identity(names: &MessageNames, sent_at: Timestamp) -> (String, Str
 
 impl StoredAbort {
     pub(super) fn as_delivery(&self) -> DeliveryRow {
-        DeliveryRow {
-            names: self.names.clone(),
-            sent_at: self.sent_at,
-            created_at: self.created_at,
-            ..DeliveryRow::default()
-        }
+        DeliveryRow { names: self.names.clone(), sent_at: self.sent_at, ..DeliveryRow::default() }
     }
 }
 
@@ -90,19 +85,20 @@ impl DeliveryTables {
 
 impl State {
     /// The requests for each unfinished message with this source and id. `own` has the caller's uncommitted messages.
+    /// `is_deleted` says whether its commit will delete the message from the outbox.
     pub(super) fn find_abortable(
         &self,
         own: &[Stored],
         source: &str,
         id: &str,
+        is_deleted: bool,
         now: Timestamp,
     ) -> Vec<StoredAbort> {
         let request = |names, sent_at| StoredAbort {
             names,
             sent_at,
-            created_at: None,
+            due_at: None,
             message_seq: None,
-            is_deleted: false,
             requested_at: now,
             settled_at: None,
         };
@@ -110,10 +106,13 @@ impl State {
         let in_outbox = self.rows.values().chain(own).filter(|row| {
             row.plain.id == id && row.plain.source == source && self.awaits_subscribers(row)
         });
-        let of_messages = in_outbox.map(|row| StoredAbort {
-            created_at: row.delayed_since(),
-            message_seq: Some(row.seq),
-            ..request(names(row, 0), row.due_since())
+        let of_messages = in_outbox.map(|row| {
+            let sent_at = if is_deleted { row.created_at } else { row.due_since() };
+            StoredAbort {
+                due_at: row.plain.due_at.filter(|_| is_deleted),
+                message_seq: Some(row.seq),
+                ..request(names(row, 0), sent_at)
+            }
         });
 
         let deliveries = self.deliveries.rows.values().filter(|row| {

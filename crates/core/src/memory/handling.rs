@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use serde_json::value::RawValue;
 
+use super::abort::identity;
 use super::delivery::MemoryDeliveries;
 use super::lines::names;
 use super::row::Stored;
@@ -38,11 +39,13 @@ impl HandlingStore for MemoryDeliveries {
 
         let mut rows = state.latest_records(source, id, now);
         let pending = state.deliveries.pending_aborts();
-        for abort in pending.filter(|one| one.is_deleted && is_message(&one.names, source, id)) {
+        for abort in
+            pending.filter(|one| one.due_at.is_some() && is_message(&one.names, source, id))
+        {
             rows.push(DeliveryDetails {
                 state: HandlingState::Skipped,
                 ended_at: Some(abort.requested_at),
-                ..state.details(&abort.names, abort.sent_at, abort.created_at)
+                ..state.details(&abort.names, abort.sent_at, None)
             });
         }
 
@@ -176,14 +179,16 @@ impl State {
         sent_at: Timestamp,
         created_at: Option<Timestamp>,
     ) -> DeliveryDetails {
+        let abort = self.deliveries.aborts.get(&identity(names, sent_at));
+
         DeliveryDetails {
             id: names.id.clone(),
             source: names.source.clone(),
             topic: names.topic.clone(),
             key: names.key.clone(),
             sent_at: created_at.unwrap_or(sent_at),
-            due_at: created_at.map(|_| sent_at),
-            cancelled_at: self.deliveries.aborted_at(names, sent_at),
+            due_at: created_at.map(|_| sent_at).or(abort.and_then(|abort| abort.due_at)),
+            cancelled_at: abort.map(|abort| abort.requested_at),
             ..DeliveryDetails::default()
         }
     }

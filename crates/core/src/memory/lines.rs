@@ -148,7 +148,8 @@ impl DeliveryTables {
             subscriber, names, sent_at, created_at, body_bytes, headers, body, ..
         } = self.rows[&seq].clone();
         let queue = GiveUp::subscriber_for(&subscriber);
-        if self.topics.contains_key(&(subscriber, GiveUp::TOPIC.to_owned())) {
+        let has_handler = self.topics.contains_key(&(subscriber, GiveUp::TOPIC.to_owned()));
+        if has_handler && self.aborted_at(&names, sent_at).is_none() {
             self.seq_last += 1;
             let (seq, subscriber, give_up) = (self.seq_last, queue.clone(), Some(give_up.clone()));
             let row = DeliveryRow {

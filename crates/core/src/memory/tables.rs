@@ -93,10 +93,10 @@ pub(super) struct Registration {
 pub(super) struct StoredAbort {
     pub(super) names: MessageNames,
     pub(super) sent_at: Timestamp,
-    pub(super) created_at: Option<Timestamp>,
+    /// The due time of a message that it has deleted.
+    pub(super) due_at: Option<Timestamp>,
     /// The message's seq, if it was still in the outbox.
     pub(super) message_seq: Option<i64>,
-    pub(super) is_deleted: bool,
     pub(super) requested_at: Timestamp,
     pub(super) settled_at: Option<Timestamp>,
 }

@@ -312,15 +312,12 @@ impl Cancel<Memory> for MemoryTransaction {
 
 impl Abort<Memory> for MemoryTransaction {
     async fn abort_message(&mut self, source: &str, id: &str) -> Result<bool> {
-        let now = micros(self.shared.now());
-        let found = self.shared.lock().find_abortable(&self.rows, source, id, now);
         let is_deleted = self.cancel_delayed(source, id).await?;
 
+        let now = micros(self.shared.now());
+        let found = self.shared.lock().find_abortable(&self.rows, source, id, is_deleted, now);
         let is_found = !found.is_empty();
-        for abort in found {
-            let is_deleted = is_deleted && abort.message_seq.is_some();
-            self.aborts.push(StoredAbort { is_deleted, ..abort });
-        }
+        self.aborts.extend(found);
         Ok(is_found || is_deleted)
     }
 }

@@ -27,13 +27,13 @@ impl AbortSweep {
             self.after_id = last.map(|abort| abort.names.id.clone()).unwrap_or_default();
 
             let (over, open): (Vec<_>, Vec<_>) = page.iter().partition(|abort| abort.is_over);
-            let over = Vec::from_iter(over.into_iter().map(|one| (one, skipped_by(registry, one))));
-            store.settle_aborts(&over).await?;
-
             let ids = Vec::from_iter(open.iter().map(|abort| abort.names.id.as_str()));
             let rows = store.aborted_deliveries(&ids).await?;
             let updates = rows.iter().filter_map(|row| Some(transition(row)?.of(row)));
             setup.deliveries.update(&Vec::from_iter(updates)).await?;
+
+            let over = Vec::from_iter(over.into_iter().map(|one| (one, skipped_by(registry, one))));
+            store.settle_aborts(&over).await?;
 
             if last.is_none() {
                 break;

@@ -1,7 +1,8 @@
 """What a drain reads and writes about deliveries. A worker leaves this to its relay."""
 
+import itertools
 import json
-import time
+import secrets
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Literal, NamedTuple
@@ -31,6 +32,7 @@ class Ending(NamedTuple):
 Endings = dict[tuple[int, str], Ending]
 
 CANCELLED = Ending("skipped", reason="cancelled")
+_UNUSED_SEQS = itertools.count(-(2**32) - secrets.randbits(52))
 
 
 class Start(NamedTuple):
@@ -137,7 +139,7 @@ async def skip_deleted_messages(db: Database, subscribers: Sequence[Subscriber])
 
     for (id, source, sent_at), names in (await deleted_messages(db, subscribers)).items():
         is_request = f"id = {_text(db)} AND source = {_text(db)} AND sent_at = {sent_at}"
-        columns = {"sent_at": "sent_at", "created_at": "created_at", "attempts": "0"}
+        columns = {"sent_at": "sent_at", "attempts": "0"}
         for name in names:
             texts = {"outcome": "skipped", "subscriber": name}
             await _insert_outcome(db, columns, texts, f"{table} WHERE {is_request}", id, source)
@@ -173,9 +175,9 @@ async def delete_message(db: Database, seq: int) -> None:
 def _unused_seq() -> int:
     """Workers take the next seq, and would wait for a test's transaction that has taken it too.
 
-    These seqs are below theirs, and rise with the time, which keeps a list in order.
+    These seqs are below theirs, and rise, which keeps a list in order.
     """
-    return time.time_ns() - 2**63
+    return next(_UNUSED_SEQS)
 
 
 def _delivery_time(db: Database) -> str:

@@ -15,7 +15,7 @@ use crate::time::Timestamp;
 pub struct Abort {
     /// The message's names. The topic and key are known only if it `is_deleted`.
     pub names: MessageNames,
-    /// The message's time.
+    /// The message's time. For a deleted one, that is when it was sent, and not its due time.
     pub sent_at: Timestamp,
     /// The message was still delayed, so the request has deleted it from the outbox.
     pub is_deleted: bool,

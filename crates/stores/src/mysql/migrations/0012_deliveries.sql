@@ -46,9 +46,10 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_abort (
     settled_at   BIGINT NOT NULL DEFAULT 0,
     -- The message's seq if it was still in the outbox, and otherwise 0.
     message_seq  BIGINT NOT NULL,
-    -- 1 if the message was delayed, and so has been deleted. Its outcomes get created_at, topic and key from here.
+    -- 1 if the message was delayed, and so has been deleted. Its outcomes get their topic, key and due time from here.
+    -- Its sent_at is then not the due time, which a later message with the same id could have too.
     is_deleted   BIGINT NOT NULL,
-    created_at   BIGINT,
+    due_at       BIGINT,
     topic        VARBINARY(256) NOT NULL,
     `key`        VARBINARY(1025),
     PRIMARY KEY (id, source, sent_at),

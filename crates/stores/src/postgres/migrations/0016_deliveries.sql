@@ -33,9 +33,10 @@ CREATE TABLE IF NOT EXISTS sendoff.outbox_abort (
     settled_at   bigint NOT NULL DEFAULT 0,
     -- The message's seq if it was still in the outbox, and otherwise 0.
     message_seq  bigint NOT NULL,
-    -- 1 if the message was delayed, and so has been deleted. Its outcomes get created_at, topic and key from here.
+    -- 1 if the message was delayed, and so has been deleted. Its outcomes get their topic, key and due time from here.
+    -- Its sent_at is then not the due time, which a later message with the same id could have too.
     is_deleted   bigint NOT NULL,
-    created_at   bigint,
+    due_at       bigint,
     id           text COLLATE "C" NOT NULL,
     source       text COLLATE "C" NOT NULL,
     topic        text COLLATE "C" NOT NULL,
@@ -60,9 +61,9 @@ BEGIN
         RAISE invalid_parameter_value USING MESSAGE = 'max_rows must be between 1 and 1000';
     END IF;
 
-    IF with_bodies AND NOT (SELECT bool_and(has_column_privilege(caller, t.oid, c.name, 'SELECT'))
-                              FROM (VALUES (to_regclass('sendoff.outbox')), (to_regclass('sendoff.outbox_delivery'))) AS t (oid),
-                                   (VALUES ('headers'), ('body')) AS c (name)) THEN
+    IF with_bodies AND (SELECT bool_and(has_column_privilege(caller, t.oid, c.name, 'SELECT'))
+                          FROM (VALUES (to_regclass('sendoff.outbox')), (to_regclass('sendoff.outbox_delivery'))) AS t (oid),
+                               (VALUES ('headers'), ('body')) AS c (name)) IS NOT TRUE THEN
         RAISE insufficient_privilege USING MESSAGE =
             'reading bodies needs SELECT on the columns headers and body of the tables outbox and outbox_delivery';
     END IF;

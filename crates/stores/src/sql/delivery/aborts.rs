@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use sendoff_core::Result;
 use sendoff_core::store::delivery::{Abort, AbortStore, DeliveryRow, EndedDelivery};
 
-use super::dialect::{Param, Sql};
+use super::dialect::{Dialect, Param, Sql};
 use super::read::{in_inbox, integer, names, time};
 use super::{Deliveries, Purpose, fan_out, history, read, row};
 use crate::sql::value::Fields;
@@ -62,11 +62,20 @@ pub(super) fn by_settled_at(sql: &Sql) -> String {
 fn pending(sql: &Sql, after_id: &str, rows_max: u32) -> String {
     let is_delivery = "AND f.source = t.source AND f.sent_at = t.sent_at AND f.give_up IS NULL";
 
+    // On MySQL, a repeated abort locks the row until its caller commits. Settling that row would hold up the others.
+    let is_locked = if sql.dialect == Dialect::MySql {
+        ", CASE WHEN (SELECT 1 FROM sendoff_outbox_abort l FORCE INDEX (PRIMARY)
+                       WHERE l.id = t.id AND l.source = t.source AND l.sent_at = t.sent_at FOR UPDATE SKIP LOCKED) IS NULL THEN 1 END"
+    } else {
+        ""
+    };
+
     format!(
-        "SELECT t.id, t.source, t.topic, t.`key`, t.sent_at, t.is_deleted,
+        "SELECT t.id, t.source, t.topic, t.`key`, t.sent_at, CASE WHEN {} THEN 1 END,
                 coalesce((SELECT 1 FROM {} LIMIT 1),
-                         (SELECT 1 FROM {} WHERE o.seq = t.message_seq AND o.id = t.id AND {}))
+                         (SELECT 1 FROM {} WHERE o.seq = t.message_seq AND o.id = t.id AND {}){is_locked})
            FROM {} WHERE t.settled_at = 0 AND t.id > {} ORDER BY t.settled_at, t.id LIMIT {}",
+        read::is_newest_and_deleted(sql),
         sql.in_order("id", "t.id", "0", is_delivery),
         fan_out::outbox(sql),
         fan_out::is_unseen(sql),
@@ -110,8 +119,8 @@ fn is_pending(sql: &Sql, abort: &Abort) -> String {
 
 fn record_skip(sql: &Sql, abort: &Abort, subscriber: &str) -> String {
     format!(
-        "INSERT INTO sendoff_outbox_outcome (seq, ended_at, outcome, subscriber, attempts, sent_at, created_at, id, source, topic, `key`, message_seq)
-         SELECT {}, {}, '{}', {}, 0, sent_at, created_at, id, source, topic, `key`, message_seq
+        "INSERT INTO sendoff_outbox_outcome (seq, ended_at, outcome, subscriber, attempts, sent_at, id, source, topic, `key`, message_seq)
+         SELECT {}, {}, '{}', {}, 0, sent_at, id, source, topic, `key`, message_seq
            FROM sendoff_outbox_abort d WHERE {} AND {} > 0",
         history::next_seq(sql, "1"),
         sql.now(),

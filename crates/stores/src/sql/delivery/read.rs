@@ -105,8 +105,22 @@ pub(super) fn in_inbox(delivery: &str) -> String {
 
 /// When the message with this alias and time was aborted, if it was.
 pub(super) fn aborted_at(alias: &str, sent_at: &str) -> String {
+    of_abort("requested_at", alias, sent_at)
+}
+
+/// A column of the request to abort the message with this alias and time.
+pub(super) fn of_abort(column: &str, alias: &str, sent_at: &str) -> String {
     format!(
-        "(SELECT a.requested_at FROM sendoff_outbox_abort a WHERE a.id = {alias}.id AND a.source = {alias}.source AND a.sent_at = {sent_at})"
+        "(SELECT a.{column} FROM sendoff_outbox_abort a WHERE a.id = {alias}.id AND a.source = {alias}.source AND a.sent_at = {sent_at})"
+    )
+}
+
+/// Whether the request `t` has deleted a delayed message, and no later message with its id has an outcome.
+/// A message's state is that of its last outcome, so an older message must not get one after that.
+pub(super) fn is_newest_and_deleted(sql: &Sql) -> String {
+    format!(
+        "t.is_deleted = 1 AND (SELECT 1 FROM {} AND e.source = t.source AND e.sent_at > t.sent_at LIMIT 1) IS NULL",
+        sql.outcomes_of("t.id")
     )
 }
 

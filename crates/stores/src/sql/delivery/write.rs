@@ -6,7 +6,7 @@ use sendoff_core::Result;
 use sendoff_core::store::delivery::{Change, DeliveryState, GiveUp, Release, Update};
 
 use super::dialect::{Dialect, Param, Sql, Statement};
-use super::{history, overtaken, unsupported};
+use super::{history, overtaken, read, unsupported};
 
 /// The deliveries `d`, for a statement on these updates' rows.
 ///
@@ -131,6 +131,7 @@ pub(super) fn change(dialect: Dialect, updates: &[&Update]) -> Result<Vec<Statem
 }
 
 /// Makes a give-up delivery for each of the `rows` whose subscriber has a give-up handler.
+/// An aborted message gets none. Its handler may have failed before a heartbeat could read the abort.
 fn give_up(sql: &Sql, why: &GiveUp, rows: &str) -> String {
     let (now, suffix) = (sql.now(), sql.text(GiveUp::SUFFIX));
     let name = match sql.dialect {
@@ -141,9 +142,11 @@ fn give_up(sql: &Sql, why: &GiveUp, rows: &str) -> String {
         "INSERT INTO sendoff_outbox_delivery
              (subscriber, queue, run_at, ready_at, sent_at, created_at, give_up, message_seq, id, source, topic, `key`, size, headers, body)
          SELECT {name}, {name}, {now}, {now}, {now}, coalesce(created_at, sent_at), {}, message_seq, id, source, topic, `key`, size, headers, body
-           FROM {rows} AND (SELECT 1 FROM sendoff_outbox_subscriber s WHERE s.name = d.subscriber AND s.topic = {}) = 1",
+           FROM {rows} AND (SELECT 1 FROM sendoff_outbox_subscriber s WHERE s.name = d.subscriber AND s.topic = {}) = 1
+            AND {} IS NULL",
         sql.text(serde_json::json!(why).to_string().as_str()),
         sql.text(GiveUp::TOPIC),
+        read::is_aborted(),
     )
 }
 

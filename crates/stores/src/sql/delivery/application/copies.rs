@@ -11,8 +11,7 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 /// Once it is released, a changed function needs a new migration.
 const MIGRATION: &str = "crates/stores/src/postgres/migrations/0016_queries.sql";
 
-const OPTIONS: &str =
-    "SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off";
+const OPTIONS: &str = "SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off";
 
 /// Each file's name and statement. Clients can bind every parameter as text.
 fn files(sql: &Sql) -> [(&'static str, String); 6] {

@@ -2,7 +2,7 @@
 
 use super::record::{self, DELIVERIES, OUTBOX, OUTCOMES, Record};
 use crate::sql::delivery::dialect::Sql;
-use crate::sql::delivery::fan_out;
+use crate::sql::delivery::{fan_out, read};
 
 /// The part for a delayed message that an abort has deleted, until a worker records its outcomes.
 const DELETED: u8 = 4;
@@ -21,7 +21,7 @@ FROM (SELECT c.*, row_number() OVER (PARTITION BY c.subscriber ORDER BY c.part, 
     SELECT {OUTBOX} AS part, o.seq, '' AS subscriber, {} AS state FROM {} WHERE {}
     UNION ALL SELECT {DELIVERIES}, d.seq, d.subscriber, {} FROM {} WHERE {} AND d.give_up IS NULL
     UNION ALL SELECT {OUTCOMES}, e.seq, e.subscriber, {} FROM {} WHERE {}
-    UNION ALL SELECT {DELETED}, t.sent_at, '', 'skipped' FROM sendoff_outbox_abort t WHERE {} AND t.is_deleted = 1 AND t.settled_at + 0 = 0
+    UNION ALL SELECT {DELETED}, t.sent_at, '', 'skipped' FROM sendoff_outbox_abort t WHERE {} AND {} AND t.settled_at + 0 = 0
 ) c) c
   {}
   {}
@@ -39,6 +39,7 @@ ORDER BY {}, c.subscriber
         sql.indexed("sendoff_outbox_outcome", "e", "id"),
         is_message("e"),
         is_message("t"),
+        read::is_newest_and_deleted(sql),
         record::joins(sql),
         sql.left_join("sendoff_outbox_abort AS t", "t", &join_deleted),
         record::rank("c.state"),
@@ -47,10 +48,11 @@ ORDER BY {}, c.subscriber
 
 fn deleted() -> Record {
     let mut columns = record::names("t");
-    columns.extend(record::send_times("t"));
     columns.extend([
         ("state", "'skipped'".to_owned()),
         ("attempts", "0".to_owned()),
+        ("sent_at", "t.sent_at".to_owned()),
+        ("due_at", "t.due_at".to_owned()),
         ("ended_at", "t.requested_at".to_owned()),
         ("cancelled_at", "t.requested_at".to_owned()),
     ]);

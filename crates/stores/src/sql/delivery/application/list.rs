@@ -76,7 +76,10 @@ fn next_position(sql: &Sql, page: &Page, part: u8, is_listed: &str) -> String {
         format!("first_value({value}) OVER (ORDER BY {value} DESC)")
     };
 
-    let after_page = max_of_unlisted(&format!("c.part = {part}"), "c.seq + 1");
+    let after_page = max_of_unlisted(
+        &format!("c.part = {part}"),
+        &format!("c.seq + 1{}", offset(sql, part, '+')),
+    );
     if part == OUTBOX {
         return after_page;
     }
@@ -84,7 +87,7 @@ fn next_position(sql: &Sql, page: &Page, part: u8, is_listed: &str) -> String {
     let was_full_before = max_of_unlisted(&format!("c.part < {part} AND c.stops = 0"), "1");
     format!(
         "CASE WHEN {was_full_before} = 1 THEN {} ELSE {after_page} END",
-        position(sql, &page.after, part)
+        stored_position(sql, &page.after, part)
     )
 }
 
@@ -109,8 +112,20 @@ fn matches_and_stop(sql: &Sql, scan: &Scan, filter: &Filter, page: &Page) -> Str
     )
 }
 
+/// On PostgreSQL, a test's drain gives outcomes negative seqs, down to -2^53. A cursor has no negative numbers.
+fn offset(sql: &Sql, part: u8, sign: char) -> String {
+    match (sql.dialect, part) {
+        (Dialect::Postgres, OUTCOMES) => format!(" {sign} 10000000000000000"),
+        _ => String::new(),
+    }
+}
+
 /// The seq below which a part continues.
 fn position(sql: &Sql, after: &str, part: u8) -> String {
+    stored_position(sql, after, part) + &offset(sql, part, '-')
+}
+
+fn stored_position(sql: &Sql, after: &str, part: u8) -> String {
     let stored = match sql.dialect {
         Dialect::Postgres => format!("split_part({after}, '-', {part})::bigint"),
         Dialect::MySql => {

@@ -6,7 +6,7 @@ use sendoff_core::store::delivery::HandlingState;
 
 use crate::sql::delivery::dialect::{Dialect, Sql};
 use crate::sql::delivery::fan_out;
-use crate::sql::delivery::read::aborted_at;
+use crate::sql::delivery::read::{aborted_at, of_abort};
 
 pub(super) const OUTBOX: u8 = 1;
 pub(super) const DELIVERIES: u8 = 2;
@@ -124,11 +124,17 @@ pub(super) fn names(alias: &str) -> Vec<(&'static str, String)> {
     Vec::from(["id", "source", "topic", "`key`"].map(|name| (name, format!("{alias}.{name}"))))
 }
 
-/// The times at which the message of a delivery, an outcome or an abort was sent and due.
-pub(super) fn send_times(alias: &str) -> [(&'static str, String); 2] {
+/// The times at which the message of a delivery or an outcome was sent and due. `otherwise` is the due time
+/// of a message that has no `created_at`.
+fn send_times(alias: &str, otherwise: &str) -> [(&'static str, String); 2] {
     [
         ("sent_at", format!("coalesce({alias}.created_at, {alias}.sent_at)")),
-        ("due_at", format!("CASE WHEN {alias}.created_at IS NOT NULL THEN {alias}.sent_at END")),
+        (
+            "due_at",
+            format!(
+                "CASE WHEN {alias}.created_at IS NOT NULL THEN {alias}.sent_at ELSE {otherwise} END"
+            ),
+        ),
     ]
 }
 
@@ -152,7 +158,7 @@ pub(super) fn records(sql: &Sql, with_bodies: &str) -> Vec<Record> {
     message.extend(content(fan_out::headers(sql), fan_out::body(sql)));
 
     let mut delivery = names("d");
-    delivery.extend(send_times("d"));
+    delivery.extend(send_times("d", "NULL"));
     delivery.extend([
         ("subscriber", "d.subscriber".to_owned()),
         ("state", delivery_state("d.")),
@@ -166,7 +172,7 @@ pub(super) fn records(sql: &Sql, with_bodies: &str) -> Vec<Record> {
     delivery.extend(content("d.headers", "d.body"));
 
     let mut outcome = names("e");
-    outcome.extend(send_times("e"));
+    outcome.extend(send_times("e", &of_abort("due_at", "e", "e.sent_at")));
     outcome.extend([
         ("subscriber", "e.subscriber".to_owned()),
         ("state", outcome_state("e.")),

@@ -51,10 +51,13 @@ pub(super) fn insert_abort(
         Dialect::MySql => "ON DUPLICATE KEY UPDATE requested_at = requested_at",
         Dialect::Postgres | Dialect::Sqlite => "ON CONFLICT DO NOTHING",
     };
+    let if_deleted = format!("CASE WHEN m.message_seq > 0 AND {is_deleted} = 1 THEN");
+
     format!(
-        "INSERT INTO sendoff_outbox_abort (id, source, sent_at, requested_at, message_seq, is_deleted, created_at, topic, `key`)
-SELECT {id}, {source}, m.sent_at, {}, m.message_seq, CASE WHEN m.message_seq > 0 THEN {is_deleted} ELSE 0 END,
-       nullif(m.created_at, 0), m.topic, nullif(m.`key`, '')
+        "INSERT INTO sendoff_outbox_abort (id, source, sent_at, due_at, is_deleted, requested_at, message_seq, topic, `key`)
+SELECT {id}, {source}, {if_deleted} m.created_at ELSE m.sent_at END,
+       {if_deleted} m.sent_at END, {if_deleted} 1 ELSE 0 END,
+       {}, m.message_seq, m.topic, nullif(m.`key`, '')
   FROM {found} m WHERE true
 {keep_earlier}
 ",
