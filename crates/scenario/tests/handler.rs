@@ -248,9 +248,6 @@ impl Model {
             Conduct::Hangs => timeout,
             // The worker repeats an abandoned call at once.
             Conduct::Abandons => world.beats(1),
-            _ if world.scenario.is_crowded() => {
-                world.beats(fastrand::choice([2, 20]).unwrap()) / 1_000
-            }
             _ => world.beats(fastrand::choice([2, 20, 200]).unwrap()) / 1_000,
         };
         let returns = world.scenario.has(Feature::ReturnsAtSignal);

@@ -53,6 +53,8 @@ pub(crate) struct Ledger {
     pub(crate) taken_in: BTreeMap<String, Moment>,
     /// When the store counted a full backlog.
     pub(crate) full_backlogs: Vec<Moment>,
+    /// Each record that a worker has stored, or found to be a repeat.
+    pub(crate) reads: Vec<(Moment, String)>,
     pub(crate) acts: Vec<Act>,
     pub(crate) aborts: Vec<Abort>,
     pub(crate) expiries: Vec<Expiry>,

@@ -228,7 +228,9 @@ impl IntakeStore for Link {
             let mut ledger = self.world.ledger();
             let now = ledger.now();
             for incoming in messages {
-                ledger.taken_in.entry(incoming.message.id().to_owned()).or_insert(now);
+                let id = incoming.message.id();
+                ledger.taken_in.entry(id.to_owned()).or_insert(now);
+                ledger.reads.push((now, id.to_owned()));
             }
             Ok(known)
         };

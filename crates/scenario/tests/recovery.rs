@@ -62,13 +62,18 @@ pub(crate) async fn run(world: &World, mut fleet: Fleet) {
 
 /// On a busy machine, a backlog can take any time. So in real time, only a standstill counts.
 fn deadline(world: &World, healed_at: Moment) -> Moment {
-    if world.is_virtual() {
-        return healed_at + TIME_MAX;
+    let ledger = world.ledger();
+    let applied = ledger.calls.iter().filter(|call| call.is_applied && call.tick.is_none());
+    let mut recent = applied.filter(|call| call.span.start >= healed_at);
+
+    if !world.is_virtual() {
+        return recent.next_back().map_or(healed_at, |call| call.span.start) + TIME_MAX;
     }
 
-    let ledger = world.ledger();
-    let last_applied = ledger.calls.iter().rfind(|call| call.is_applied && call.tick.is_none());
-    last_applied.map_or(healed_at, |call| call.span.start.max(healed_at)) + TIME_MAX
+    // Heavy traffic can keep one or two handlers busy for longer than the limit.
+    let worked: Duration = recent.map(|call| call.worked_until - call.span.start).sum();
+    let handlers = u32::try_from(world.scenario.workers * world.scenario.concurrency).unwrap();
+    healed_at + TIME_MAX + worked / handlers
 }
 
 async fn remaining_work(world: &World, rows: &[Row], healed_at: Moment) -> Option<String> {

@@ -268,11 +268,6 @@ impl Scenario {
         COST_OF_A_RUN + sends.sum::<usize>()
     }
 
-    /// Whether its few handlers, at their usual pace, could need longer than the recovery allows.
-    pub(crate) fn is_crowded(&self) -> bool {
-        self.loads.contains(&Load::OverAWrite) && self.workers * self.concurrency <= 2
-    }
-
     /// A limit on rows that its traffic overflows several times, but not hundreds of times.
     pub(crate) fn few_rows(&self, usual: usize) -> usize {
         if self.loads.iter().any(|load| load::is_busy_key(*load)) { usual * 50 } else { usual }

@@ -7,7 +7,7 @@ use sendoff_core::schedule::Tick;
 use sendoff_core::store::PauseScope;
 
 use super::facts::{CANCELS, DELETES, Facts, REPEATS, REQUEUES, SECOND, last, overlap, until};
-use crate::entries::{Command, Conduct, Fault, Setting};
+use crate::entries::{Command, Conduct, Fault, Feature, Intake, Setting};
 use crate::handler::RETRY_AFTER;
 use crate::ledger::{Call, Job, Moment, Sent, Span};
 use crate::scenario::{Definition, REMOTE};
@@ -122,7 +122,22 @@ fn waits_at_broker(facts: &Facts<'_>, sent: &Sent, span: &Span) -> bool {
     });
     let is_full = facts.ledger.full_backlogs.iter().any(|at| span.contains(at));
 
-    sent.topic == REMOTE && (is_paused || is_full)
+    sent.topic == REMOTE && (is_paused || is_full || follows_slow_reader(facts, sent, span.end))
+}
+
+/// A backlog is counted after each tenth of its limit. With a tiny limit on a slow link, that paces the reader.
+fn follows_slow_reader(facts: &Facts<'_>, sent: &Sent, at: Moment) -> bool {
+    let is_paced = facts.scenario.intake.contains(&Intake::SmallBacklog)
+        && facts.scenario.has(Feature::SlowLink);
+
+    let is_earlier = |id: &str| {
+        let mut earlier = facts.ledger.sent.iter().take_while(|other| other.id != sent.id);
+        earlier.any(|other| other.id == id)
+    };
+    let lately = last(SECOND, at);
+    let mut reads = facts.ledger.reads.iter();
+
+    is_paced && reads.any(|(read_at, id)| lately.contains(read_at) && is_earlier(id))
 }
 
 /// The first delivery of each key that has no documented reason to wait.

@@ -162,7 +162,12 @@ fn state_is_true(facts: &Facts<'_>, view: &View, status: &SubscriberStatus) {
 fn results_are_true(facts: &Facts<'_>, status: &SubscriberStatus, calls: &[&Call], at: Moment) {
     let Some(schedule) = &status.schedule else { return };
     let is_shown = |time: Option<Timestamp>, call: &Call| {
-        time.is_some_and(|time| time + SECOND > facts.world.origin + call.span.end)
+        // A hung last attempt is quarantined, and so has failed, before it returns.
+        let ended_at = match call.conduct {
+            Conduct::Hangs => call.span.end.min(facts.timeout_at(call)),
+            _ => call.span.end,
+        };
+        time.is_some_and(|time| time + SECOND > facts.world.origin + ended_at)
     };
     let succeeded_at = schedule.results.succeeded_at;
 
