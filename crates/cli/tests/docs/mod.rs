@@ -46,6 +46,7 @@ pages! {
     the_python_tutorial_does_what_it_says: "docs/guide/tutorial-python.md",
     the_typescript_tutorial_does_what_it_says: "docs/guide/tutorial-typescript.md",
     handling_failures_works: "docs/guide/failures.md",
+    tracking_messages_works: "docs/guide/track-messages.md",
     testing_handlers_works: "docs/guide/testing.md",
     deploying_workers_works: "docs/guide/deploy-workers.md",
     waiting_for_acknowledgements_works: "docs/barriers/acknowledgements.md",
