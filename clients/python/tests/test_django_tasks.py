@@ -62,6 +62,12 @@ def complete_early():
     return 1
 
 
+@task
+def set_own_result():
+    sendoff.Context.current().set_result("mine")
+    return object()
+
+
 @task(takes_context=True)
 def charge(context, amounts, succeeds_at=1):
     assert may_charge.wait(drivers.PATIENCE_SECONDS)
@@ -183,7 +189,8 @@ def test_a_result_follows_its_task(store, in_transaction):
 
 def test_a_value_that_cannot_be_stored_does_not_fail_its_task(store):
     with backend(keep_results=True, transaction=False):
-        results = {name: give.enqueue(name) for name in VALUES} | {"early": complete_early.enqueue()}
+        results = {name: give.enqueue(name) for name in VALUES}
+        results |= {"early": complete_early.enqueue(), "own": set_own_result.enqueue()}
         padded = give.enqueue("tuple", padding="x" * 8192)
         worker.drain()
         results = {name: task_backends["default"].get_result(result.id) for name, result in results.items()}

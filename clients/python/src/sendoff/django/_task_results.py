@@ -64,6 +64,8 @@ def keep_value(context: Context, call: Call, value: object) -> None:
         if _keep(context, call, {"value": normalize_json(value)}):
             return
 
+    # The task may have set a result of its own, which has replaced the call.
+    keep_call(context, call)
     if value is not None:
         log.warning(
             "task %s succeeded as message %r, but its return value is not stored", call.task, context.message.id
