@@ -4,7 +4,9 @@ use sendoff::server::operations::display::{handler_of, own_name};
 use sendoff::server::operations::health::WORKER;
 use sendoff::server::operations::inbox::InboxMessage;
 use sendoff::server::operations::messages::{self, Conditions, Message, Outcome};
-use sendoff::store::{ListedMessage, MessageStatus, Place, RetainedMessage, StallCause};
+use sendoff::store::{
+    ListedMessage, MessageStatus, Place, QuarantineReason, RetainedMessage, StallCause,
+};
 use sendoff::{Error, ErrorKind, Headers, TableId, TableQuery, TableRow};
 use serde_json::{Value, json};
 
@@ -239,7 +241,15 @@ fn next(message: &Message, store: &Store) -> Option<String> {
         ("worker", _) => command("subscribers show", message.subscriber.as_deref()?, &[]),
         ("no_relay", _) => StallCause::NoRelay.advice().to_owned(),
         ("target" | "stall", _) => "`sendoff doctor`".to_owned(),
+        ("abort", _) if message.subscriber.is_some() || message.state != Place::Quarantined => {
+            "`sendoff status`, if it stays".to_owned()
+        }
         _ if !messages::can_change(store, message.state) => return None,
+        ("abort", _) => either(&["discard"]),
+        _ if message.reason.as_deref() == Some(QuarantineReason::NoRoute.as_str()) => format!(
+            "subscribe to its topic or give it a target, and then\n{}",
+            either(&["retry", "discard"])
+        ),
         _ if message.state == Place::DueLater => either(&["retry", "cancel"]),
         _ if message.state == Place::Quarantined => either(&["retry", "discard"]),
         _ if matches!(message.state, Place::Retrying | Place::Postponed) => {

@@ -83,6 +83,35 @@ fn the_message_that_blocks_a_key_is_named_until_it_is_discarded() {
 }
 
 #[test]
+fn an_aborted_message_is_not_to_be_retried() {
+    let folder = Folder::with_store();
+    let show = |id| folder.run(&["messages", "show", id]).ok().out;
+    let mut billing = Application::start(&folder);
+
+    send(&folder, "a1");
+    billing.answer("rejected");
+    await_counts(&folder, &[("quarantined", 1)]);
+    billing.stop();
+    send(&folder, "b1");
+    run(&folder, "messages quarantine b1");
+    assert!(show("a1").contains("messages retry") && show("b1").contains("messages retry"));
+
+    let mut connection = rusqlite::Connection::open(folder.path("shop.db")).unwrap();
+    let transaction = connection.transaction().unwrap();
+    for id in ["a1", "b1"] {
+        assert!(sendoff::Outbox::new("shop").abort_blocking(&transaction, id).unwrap());
+    }
+    transaction.commit().unwrap();
+
+    for shown in [show("a1"), show("b1")] {
+        assert!(shown.contains("has aborted it") && !shown.contains("retry"), "{shown}");
+    }
+    follow(&folder, &show("b1"), "messages discard", "--yes");
+    let _billing = Application::start(&folder);
+    until("it is skipped", || show("a1").contains("outcome  skipped"));
+}
+
+#[test]
 fn a_barrier_names_its_quarantined_continuation() {
     on_each(|folder| {
         configure(folder, "");

@@ -1,6 +1,5 @@
 //! Looks up a message by id, and explains what it is waiting for.
 
-use sendoff_core::Result;
 use sendoff_core::backend::Store;
 use sendoff_core::inbox::QuarantinedDelivery;
 use sendoff_core::store::delivery::{SubscriberState, SubscriberStatus};
@@ -8,11 +7,13 @@ use sendoff_core::store::{
     ListedMessage, MessageDetails, MessageFilter, MessageStatus, OutboxAdmin, PauseStatus, Place,
     RetainedMessage, RetainedQuery, Stall, WaitsFor, task_name,
 };
+use sendoff_core::worker::message_details;
+use sendoff_core::{ErrorKind, Result};
 
 use super::history::{self, Outcome};
 use super::message::{Attempt, Message};
 use super::query::MessageQuery;
-use crate::operations::display::{own_name, subscriber_of};
+use crate::operations::display::{handler_of, own_name, subscriber_of};
 use crate::operations::headers::masked_header;
 use crate::operations::{inbox, subscribers};
 
@@ -162,6 +163,9 @@ impl Found {
             let subscriber = subscriber_of(&details.message.status.source);
             let subscriber = subscribers.iter().find(|one| Some(&*one.name) == subscriber);
             let mut message = explained(details, &pauses, conditions, subscriber);
+            if is_aborted(store, &message).await? {
+                explain_abort(&mut message);
+            }
             if let (true, Some(seq), Ok(tail)) =
                 (conditions.shows_bodies, message.seq, store.tail())
             {
@@ -172,6 +176,41 @@ impl Found {
         }
         Ok(messages)
     }
+}
+
+/// False also if the store has no aborts, or this role may not read them.
+async fn is_aborted(store: &Store, message: &Message) -> Result<bool> {
+    // A give-up delivery runs in spite of an abort.
+    let is_give_up = handler_of(&message.source).as_deref() != subscriber_of(&message.source);
+    let has_details = store.deliveries().is_ok_and(|deliveries| deliveries.handling().is_some());
+    if message.state == Place::Gone || is_give_up || !has_details {
+        return Ok(false);
+    }
+
+    let details = match message_details(store, own_name(&message.source), &message.id, false).await
+    {
+        Err(error) if error.kind() == ErrorKind::Denied => None,
+        details => details?,
+    };
+    let Some(details) = details else { return Ok(false) };
+
+    let mut entries = details.subscribers.iter().chain([&details.message]);
+    Ok(entries.any(|entry| entry.subscriber == message.subscriber && entry.cancelled_at.is_some()))
+}
+
+fn explain_abort(message: &mut Message) {
+    if message.waiting_cause == Some("handler") {
+        message.waiting_for.get_or_insert_default().push_str(" The application has aborted it.");
+        return;
+    }
+
+    let sentence = if message.subscriber.is_none() && message.state == Place::Quarantined {
+        "The application has aborted it, so it would not run. Waiting for an operator to discard it."
+    } else {
+        "The application has aborted it. Waiting for a worker to skip it."
+    };
+    message.waiting_for = Some(sentence.to_owned());
+    message.waiting_cause = Some("abort");
 }
 
 /// Says what a message waits for, and what keeps its subscriber from running.
