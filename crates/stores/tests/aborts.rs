@@ -83,6 +83,7 @@ fn subscriber(calls: &Calls) -> Subscriber {
 
             match id {
                 "fails" | "waits-and-fails" => Err(HandlerError::retry("stopped")),
+                "pauses" => Err(HandlerError::unavailable("too many calls", HOUR)),
                 "rejects" => Err(HandlerError::permanent("never")),
                 _ => Ok(()),
             }
@@ -214,6 +215,29 @@ async fn a_running_handler_gets_its_signal<S: Aborting>() {
     // The last attempt must not quarantine an aborted message.
     worker(&store, &[subscriber(&calls).attempts_max(1)]).run(check).await;
     assert_eq!(calls.lock().unwrap().len(), 3);
+}
+
+async fn an_abort_does_not_end_its_subscribers_pause<S: Aborting>() {
+    let (database, store) = migrated::<S>().await;
+    let calls = Calls::default();
+    let worker = worker(&store, &[subscriber(&calls)]);
+    send(&store, "pauses", "a").await;
+
+    let check = async {
+        reaches(&store, "pauses", HandlingState::Retrying).await;
+        assert!(database.abort("pauses").await);
+
+        // The sweep reads aborts in the order of their ids, so it has seen the first once it has skipped this one.
+        send(&store, "witness", "b").await;
+        assert!(database.abort("witness").await);
+        reaches(&store, "witness", HandlingState::Skipped).await;
+        assert_eq!(details(&store, "pauses").await.unwrap().state, HandlingState::Retrying);
+
+        database.run("UPDATE sendoff_outbox_delivery SET run_at = 1").await;
+        reaches(&store, "pauses", HandlingState::Skipped).await;
+    };
+    worker.run(check).await;
+    assert_eq!(*calls.lock().unwrap(), ["pauses"]);
 }
 
 async fn an_id_that_is_used_again_is_another_message<S: Aborting>() {
@@ -422,6 +446,7 @@ async fn a_quarantined_message_expires_and_frees_its_key<S: Aborting>() {
 on_each_database!(
     an_unfinished_message_is_skipped_and_frees_its_key,
     a_running_handler_gets_its_signal,
+    an_abort_does_not_end_its_subscribers_pause,
     an_id_that_is_used_again_is_another_message,
     a_deleted_message_does_not_affect_the_next_one_with_its_id,
     an_aborted_message_is_not_given_up,

@@ -54,6 +54,8 @@ fn skipped_by<'a>(registry: &'a Subscribers, abort: &'a Abort) -> Vec<&'a str> {
 /// A delivery whose handler has committed must not be called skipped, so it is left to its next claim.
 fn transition(row: &DeliveryRow) -> Option<Transition> {
     match row.stage() {
+        // This delivery holds its subscriber's pause, which the cancellation of one message must not end.
+        Stage::Queued(Wait::Throttle(_)) if !row.is_due() => None,
         _ if !row.is_applied => Some(Transition::Skip),
         Stage::Quarantined => Some(Transition::Requeue),
         Stage::Queued(Wait::Backoff(_)) if !row.is_due() => Some(Transition::Hasten),

@@ -10,6 +10,7 @@ use super::facts::{BATCH_CANCELS, EVER, Facts, REPEATS, SECOND, overlap, until};
 use super::on_time::STARTS_WITHIN;
 use crate::details::Detail;
 use crate::entries::{Conduct, Setting};
+use crate::handler::RETRY_AFTER;
 use crate::ledger::{Abort, Call, Job, NEVER, Sent};
 use crate::scenario::REMOTE;
 
@@ -89,8 +90,14 @@ fn is_stopped(facts: &Facts<'_>, abort: &Abort, call: &Call) {
 fn is_skipped_soon(facts: &Facts<'_>, abort: &Abort, job: &Job) {
     let rows = facts.rows(job);
     let (Some((first_seen, _)), Some((last_seen, _))) = (rows.first(), rows.last()) else { return };
-    let returned_at = facts.calls(job).iter().map(|call| call.span.end).max().unwrap_or_default();
-    let since = abort.span.end.max(*first_seen).max(returned_at);
+
+    // A message that has paused its subscriber holds that pause to its end.
+    let free_at = |call: &&Call| match call.conduct {
+        Conduct::Throttles => call.span.end.saturating_add(facts.world.beats(RETRY_AFTER)),
+        _ => call.span.end,
+    };
+    let freed_at = facts.calls(job).iter().map(free_at).max().unwrap_or_default();
+    let since = abort.span.end.max(*first_seen).max(freed_at);
 
     let mut late = rows.iter().map(|(at, _)| *at).filter(|at| since + STARTS_WITHIN < *at);
     if late.any(|at| facts.is_calm(&(at - STARTS_WITHIN..at))) {

@@ -105,8 +105,16 @@ fn heeds_cancellation(facts: &Facts<'_>, call: &Call) {
 
 /// Whether an operator or an abort may have ended one of the subscriber's waits.
 fn was_hastened(facts: &Facts<'_>, subscriber: &str, span: &Span) -> bool {
+    has_abort(facts, span) || was_hastened_by_operator(facts, subscriber, span)
+}
+
+fn has_abort(facts: &Facts<'_>, span: &Span) -> bool {
+    facts.ledger.acts.iter().any(|act| act.command == Command::Abort && overlap(&act.span, span))
+}
+
+fn was_hastened_by_operator(facts: &Facts<'_>, subscriber: &str, span: &Span) -> bool {
     facts.ledger.acts.iter().any(|act| {
-        [REQUEUES, DELETES, &[Command::Quarantine, Command::Abort]]
+        [REQUEUES, DELETES, &[Command::Quarantine]]
             .iter()
             .any(|commands| commands.contains(&act.command))
             && act.subscriber.as_ref().is_none_or(|name| name == subscriber)
@@ -115,7 +123,8 @@ fn was_hastened(facts: &Facts<'_>, subscriber: &str, span: &Span) -> bool {
 }
 
 fn throttle_holds(facts: &Facts<'_>, call: &Call) {
-    if call.conduct != Conduct::Throttles {
+    // An aborted call's failure is not stored, so it starts no pause.
+    if call.conduct != Conduct::Throttles || has_abort(facts, &(call.claimed_at..call.span.end)) {
         return;
     }
 
@@ -125,7 +134,7 @@ fn throttle_holds(facts: &Facts<'_>, call: &Call) {
         let since = call.span.start..other.span.start;
         if other.job.subscriber == *subscriber
             && facts.is_calm(&since)
-            && !was_hastened(facts, subscriber, &since)
+            && !was_hastened_by_operator(facts, subscriber, &since)
         {
             facts.report(
                 "a throttled subscriber ran",
