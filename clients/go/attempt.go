@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -76,7 +77,13 @@ func (r *run[Tx]) deliver(from *relay, line incoming) {
 		if result.Stack != "" {
 			about = append(about, "stack", result.Stack)
 		}
-		logger.ErrorContext(first.ctx, "sendoff: a handler failed", append(about, "outcome", result.Outcome, "error", err)...)
+
+		// A handler is meant to fail after an abort, so nobody needs to look into that.
+		level := slog.LevelError
+		if first.aborted.Err() != nil {
+			level = slog.LevelWarn
+		}
+		logger.Log(first.ctx, level, "sendoff: a handler failed", append(about, "outcome", result.Outcome, "error", err)...)
 	}
 	if result.Outcome != "applied" && from.ctx.Err() != nil {
 		logger.WarnContext(first.ctx, "sendoff: a handler was cut off, so its message will be delivered again", append(about, "error", context.Cause(from.ctx))...)

@@ -78,6 +78,10 @@ export class Attempt {
     signalled?.signalOnly(new SendoffError("cancelled", isMember ? "the message or its batch was cancelled" : "the message was cancelled"));
   }
 
+  get isCancelled(): boolean {
+    return this.#isCancelled;
+  }
+
   /** The relay gives the place of an overdue, exclusive assignment to another. */
   get countsAsTransaction(): boolean {
     return !(this.batch.isExclusive && this.#abort.reason);

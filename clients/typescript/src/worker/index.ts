@@ -341,7 +341,9 @@ export class Worker<D extends Connection = Connection> {
     const { cause, ...result } = outcome;
     if (attempt.failsDrain(outcome)) progress.failed(cause);
     // A postponement is no failure. The messages of a failed batch come again, one at a time.
-    if (result.after_ms === undefined && batch.deliveries.length === 1) void this.#report(cause, context);
+    const isFailure = result.after_ms === undefined && batch.deliveries.length === 1;
+    // A handler is meant to fail after an abort, so nobody needs to look into that.
+    if (isFailure) void this.#report(cause, context, attempt.isCancelled ? "warn" : "error");
     return result.outcome === "applied" ? result : { ...result, ...describe(cause, relay.protocol >= 2) };
   }
 
@@ -363,7 +365,7 @@ export class Worker<D extends Connection = Connection> {
     return [...this.#transactions].filter((attempt) => attempt.countsAsTransaction).length >= this.#concurrency;
   }
 
-  async #report(error: unknown, context: { subscriber?: string; message?: Delivery }): Promise<void> {
+  async #report(error: unknown, context: { subscriber?: string; message?: Delivery }, level: "warn" | "error" = "error"): Promise<void> {
     const { subscriber: name, message } = context;
     const { onError, logger } = this.#options;
     try {
@@ -374,7 +376,7 @@ export class Worker<D extends Connection = Connection> {
     }
     if (!message) return this.#log("error", (error as Error).message);
     const { id, source, topic } = message;
-    this.#log("error", `subscriber ${name} failed on message ${JSON.stringify(id)}`, { subscriber: name, id, source, topic, err: error });
+    this.#log(level, `subscriber ${name} failed on message ${JSON.stringify(id)}`, { subscriber: name, id, source, topic, err: error });
   }
 }
 

@@ -386,8 +386,14 @@ final class Attempt {
         answer(new SendoffException("relay", "there is no free thread; earlier handlers may be stuck"));
     }
 
+    private synchronized boolean isAborted(Delivery delivery) {
+        return aborted.contains(delivery);
+    }
+
     private void report(Delivery delivery, Throwable error) {
-        Sendoff.LOG.log(ERROR, describe() + " failed", error);
+        // A handler is meant to fail after an abort, so nobody needs to look into that.
+        Sendoff.LOG.log(isAborted(delivery) ? WARNING : ERROR, describe() + " failed", error);
+
         boolean failsMember = delivery.batch() != null && (delivery.isLastAttempt() || SendoffException.isRejection(Failure.unwrap(error)));
         if (!failsMember) worker.failDrain(delivery, error);
     }
