@@ -61,7 +61,12 @@ fn gave_up_once(facts: &Facts<'_>, job: &Job) {
     let give_up = job.give_up();
     let applied = facts.calls(&give_up).iter().filter(|call| call.is_applied).count();
 
-    let was_quarantined = facts.rows(job).iter().any(|(_, row)| row.is_quarantined());
+    // A failure after an abort runs no give-up handler.
+    let aborted_at = facts.ledger.aborts_of(&job.id).map(|abort| abort.span.start).min();
+    let mut rows_before =
+        facts.rows(job).iter().filter(|(at, _)| *at < aborted_at.unwrap_or(NEVER));
+
+    let was_quarantined = rows_before.any(|(_, row)| row.is_quarantined());
     let is_owed = was_quarantined
         && facts.always_has(&job.subscriber, Setting::OnGiveUp)
         && !facts.acted(DELETES, &give_up, &EVER);
