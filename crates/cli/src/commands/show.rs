@@ -247,8 +247,9 @@ fn next(message: &Message, store: &Store) -> Option<String> {
         _ if !messages::can_change(store, message.state) => return None,
         ("abort", _) => either(&["discard"]),
         _ if message.reason.as_deref() == Some(QuarantineReason::NoRoute.as_str()) => format!(
-            "subscribe to its topic or give it a target, and then\n{}",
-            either(&["retry", "discard"])
+            "start a worker that subscribes to its topic, or\nset a target and run {}, or\n{}",
+            either(&["retry"]),
+            either(&["discard"])
         ),
         _ if message.state == Place::DueLater => either(&["retry", "cancel"]),
         _ if message.state == Place::Quarantined => either(&["retry", "discard"]),

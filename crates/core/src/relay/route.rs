@@ -64,7 +64,8 @@ pub(crate) struct Target {
 impl Target {
     fn new(name: &str, publisher: Arc<dyn Publisher>, policy: PolicyChange) -> Self {
         let mark = ParkedFor::Target(name.to_owned()).mark().into();
-        let retry_mark = ParkedFor::Target(format!("{name}:retry")).mark().into();
+        let retry_name = format!("{name}{}", ParkedFor::RETRY_SUFFIX);
+        let retry_mark = ParkedFor::Target(retry_name).mark().into();
         Self { name: name.into(), publisher, policy, mark, retry_mark }
     }
 

@@ -130,7 +130,9 @@ impl MessageDetails {
         }
         match (&status.owner, &self.parked_for, status.retry_at) {
             (None, ..) => WaitsFor::NoRelay,
-            (_, Some(ParkedFor::Target(name)), _) => WaitsFor::Target(name.clone()),
+            (_, Some(ParkedFor::Target(name)), _) => {
+                WaitsFor::Target(name.trim_end_matches(ParkedFor::RETRY_SUFFIX).to_owned())
+            }
             (_, _, Some(at)) if status.last_error.is_some() => WaitsFor::Backoff(at),
             (Some(relay), ..) => WaitsFor::Relay(relay.clone()),
         }
@@ -236,7 +238,7 @@ impl WaitsFor {
 impl fmt::Display for WaitsFor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Nothing => f.write_str("It was published or discarded."),
+            Self::Nothing => f.write_str("It was published, cancelled or discarded."),
             Self::Operator => f.write_str("Waiting for an operator to retry or discard it."),
             Self::Action => f.write_str(
                 "Waiting briefly for an operator to repeat an action that found it in flight.",

@@ -187,6 +187,9 @@ pub enum ParkedFor {
 }
 
 impl ParkedFor {
+    /// Follows a target's name in the mark of the messages that have already failed.
+    pub(crate) const RETRY_SUFFIX: &str = ":retry";
+
     /// The stored mark: `pause:topic:orders.>`, `target:mail`.
     #[must_use]
     pub fn mark(&self) -> String {

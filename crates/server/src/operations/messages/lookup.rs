@@ -206,6 +206,8 @@ fn explain_abort(message: &mut Message) {
 
     let sentence = if message.subscriber.is_none() && message.state == Place::Quarantined {
         "The application has aborted it, so it would not run. Waiting for an operator to discard it."
+    } else if message.waiting_cause == Some("backoff") && message.subscriber.is_some() {
+        "The application has aborted it. Waiting for a worker to skip it, after any pause that its handler has asked for."
     } else {
         "The application has aborted it. Waiting for a worker to skip it."
     };
