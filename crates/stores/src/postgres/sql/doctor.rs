@@ -70,7 +70,8 @@ pub(in crate::postgres) const EXAMINE_RIGHTS: &str = concat!(
     owner_functions!(),
     ") AND p.proname <> ALL ('{send,cancel,emit,emit_bytes,resend,barrier_create,barrier_insert,barrier_grow, \
                                        barrier_seal,barrier_cancel,barrier_reopen,barrier_abort,barrier_answered_by, \
-                                       barrier_create_with_headers, \
+                                       barrier_create_with_headers,delivery_keep_result,outbox_abort, \
+                                       outbox_check_listing,outbox_count_messages,outbox_list_messages,outbox_message_details, \
                                        outbox_forget_subscriber,outbox_message_status}'::name[]) \
                AND NOT has_function_privilege(p.oid, 'EXECUTE')), \
         coalesce((SELECT has_schema_privilege(oid, 'USAGE') FROM ours), true) \
