@@ -78,7 +78,7 @@ describe("tracking messages", { concurrency: 3 }, () => {
 
       const { state, dueAt, cancelledAt } = (await messageDetails(client.pool, "late"))!;
       assert.deepEqual([state, dueAt, cancelledAt instanceof Date], ["skipped", LATE, true]);
-      const isExact = `sent_at = ${LATE.getTime()}000 AND topic = '🎪' AND a.key = '🎪'`;
+      const isExact = `due_at = ${LATE.getTime()}000 AND topic = '🎪' AND a.key = '🎪'`;
       assert.equal(await count(db, `${deliveries.replace("delivery", "abort")} a WHERE ${isExact}`), 1);
     });
 
