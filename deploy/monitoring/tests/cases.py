@@ -82,7 +82,8 @@ def target_down(outbox: Outbox) -> Steps:
     outbox.send("204")
     yield
     assert "target_down" in outbox.log()
-    assert "check the target" in outbox.sendoff("status")
+    status = outbox.sendoff("status")
+    assert "check http://127.0.0.1" in status, status
     outbox.target.listen()
 
 
