@@ -83,6 +83,43 @@ fn the_message_that_blocks_a_key_is_named_until_it_is_discarded() {
 }
 
 #[test]
+fn a_restart_frees_the_key_of_a_handler_that_hangs() {
+    let folder = Folder::with_store();
+    let mut billing =
+        Application::start_with(&folder, &json!({ "transaction": false, "timeout_ms": 1 }));
+
+    send(&folder, "a1 a2");
+    billing.next("deliver");
+    until("the log names it", || billing.relay.err().contains("handler_overdue"));
+
+    // The application never answers, so the worker gives it up in the end.
+    until("the log names the silence", || billing.relay.err().contains("worker_lost"));
+    drop(billing);
+
+    let mut billing = Application::start(&folder);
+    assert_eq!([billing.answer("applied"), billing.answer("applied")], ["a1", "a2"]);
+    until("nothing is wrong", || problems(&folder).is_empty());
+}
+
+#[test]
+fn a_message_without_a_subscriber_is_cured_by_subscribing() {
+    on_each(|folder| {
+        configure(folder, "");
+        let billing = Application::start(folder);
+        run(folder, "send --topic refunds.made --id r1 a-body");
+        await_counts(folder, &[("quarantined", 1)]);
+
+        let shown = folder.run(&["messages", "show", "r1"]).ok().out;
+        assert!(shown.contains("no subscriber") && !shown.contains("sendoff relay"), "{shown}");
+        billing.stop();
+
+        let mut billing = Application::start_with(folder, &json!({ "topics": ["refunds.>"] }));
+        assert_eq!(billing.answer("applied"), "r1");
+        until("nothing is wrong", || problems(folder).is_empty());
+    });
+}
+
+#[test]
 fn an_aborted_message_is_not_to_be_retried() {
     let folder = Folder::with_store();
     let show = |id| folder.run(&["messages", "show", id]).ok().out;

@@ -180,6 +180,30 @@ fn a_handler_that_runs_past_its_timeout_counts_as_lag() {
     });
 }
 
+/// A delivery that is suspected of a crash needs a write before its handler starts.
+#[test]
+fn a_slow_write_before_a_call_is_not_part_of_its_timeout() {
+    let folder = crate::program::stores::postgres();
+    folder.sql(
+        "CREATE FUNCTION slow_suspect() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+             IF TG_OP = 'INSERT' THEN NEW.suspicion := 2;
+             ELSIF NEW.suspicion > OLD.suspicion THEN PERFORM pg_sleep(7); END IF;
+             RETURN NEW;
+         END $$;
+         CREATE TRIGGER slow BEFORE INSERT OR UPDATE ON sendoff_outbox_delivery
+             FOR EACH ROW EXECUTE FUNCTION slow_suspect()",
+    );
+    let options = json!({ "transaction": false, "timeout_ms": 3_000 });
+    let mut billing = Application::start_with(&folder, &options);
+
+    let sent_at = std::time::Instant::now();
+    send(&folder, "a1");
+    assert_eq!(billing.answer("applied"), "a1");
+
+    assert!(sent_at.elapsed().as_secs() >= 7);
+    assert!(!billing.relay.err().contains("handler_overdue"), "{}", billing.relay.err());
+}
+
 #[test]
 fn running_again_frees_no_other_row_of_the_inbox() {
     let folder = postgres();

@@ -2,12 +2,12 @@
 
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::attempt::AttemptResult;
 use super::buffer::Job;
@@ -35,6 +35,7 @@ pub(super) fn call(
     subscriber: usize,
     jobs: &[Job],
     before: Option<Update>,
+    called_at: Arc<OnceLock<Instant>>,
 ) -> (Vec<Control>, impl Future<Output = AttemptResult> + use<>) {
     let members = Vec::from_iter(jobs.iter().filter_map(|job| job.row.member.as_deref().cloned()));
     let has_waited =
@@ -54,11 +55,16 @@ pub(super) fn call(
             return AttemptResult::Cancelled;
         }
 
+        let call_handler = async {
+            called_at.get_or_init(Instant::now);
+            attempt(&setup, subscriber, deliveries).await
+        };
+
         // The members of one call have the same batch.
         let Some((store, BatchMember { batch, .. })) =
             setup.deliveries.batches().zip(members.first())
         else {
-            return attempt(&setup, subscriber, deliveries).await;
+            return call_handler.await;
         };
         // A member that is released here is skipped at its next claim.
         if has_waited && setup.cancellations.is_cancelled(store, batch).await {
@@ -66,7 +72,7 @@ pub(super) fn call(
         }
 
         let undecided = if is_undecided { &members[..] } else { &[] };
-        let mut running = pin!(attempt(&setup, subscriber, deliveries));
+        let mut running = pin!(call_handler);
         tokio::select! {
             biased;
             result = &mut running => return result,

@@ -1,7 +1,7 @@
 //! The running handlers, and their limits: each subscriber's own, and the transactions that all share.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -31,13 +31,15 @@ pub(super) struct Run {
     pub(super) subscriber: usize,
     pub(super) jobs: Vec<Job>,
     pub(super) started_at: Instant,
+    /// When the handler was called, which may follow a call to the store. Its timeout counts from then.
+    called_at: Arc<OnceLock<Instant>>,
     /// One for each job, once the run has started.
     controls: Vec<Control>,
 }
 
 impl Run {
     pub(super) fn new(subscriber: usize, jobs: Vec<Job>, now: Instant) -> Self {
-        Self { subscriber, jobs, started_at: now, controls: Vec::new() }
+        Self { subscriber, jobs, started_at: now, called_at: Arc::default(), controls: Vec::new() }
     }
 
     /// Takes the result that the handler has set for a job, unless its transaction has stored it.
@@ -57,7 +59,7 @@ impl Run {
     fn outlasts_timeout(&self, setup: &Setup, margin: Duration, now: Instant) -> bool {
         let subscriber = &setup.subscribers[self.subscriber];
         let can_hang = !subscriber.holds_transaction() || subscriber.schedule.is_some();
-        can_hang && now >= self.started_at + subscriber.timeout + margin
+        can_hang && self.called_at.get().is_some_and(|at| now >= *at + subscriber.timeout + margin)
     }
 }
 
@@ -319,7 +321,8 @@ impl Slots {
             self.turn = Some((id, self.reserved_turn.take().unwrap_or_else(|| turns.begin())));
         }
 
-        let (controls, running) = call(&self.setup, subscriber, &run.jobs, before);
+        let called_at = Arc::clone(&run.called_at);
+        let (controls, running) = call(&self.setup, subscriber, &run.jobs, before, called_at);
         run.controls = controls;
         self.runs.insert(id, run);
         running.map(move |result| (id, result))
