@@ -4,25 +4,28 @@
 use std::path::PathBuf;
 use std::{env, fs};
 
-/// Share one arena, and return unused pages after one second instead of ten: the relay's memory
-/// bound depends on both.
-/// Written in C because exporting a symbol from Rust takes `unsafe`.
-const JEMALLOC_SETTINGS: &str =
-    r#"const char *_rjem_malloc_conf = "dirty_decay_ms:1000,muzzy_decay_ms:0,narenas:1";"#;
-
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let source = PathBuf::from(env::var("OUT_DIR")?).join("jemalloc_settings.c");
-    fs::write(&source, JEMALLOC_SETTINGS)?;
-    // jemalloc has a weak definition of its own, so the linker would not pull this one in.
-    cc::Build::new()
-        .file(source)
-        .link_lib_modifier("+whole-archive")
-        .try_compile("jemalloc_settings")?;
-
     let is = |name: &str, value: &str| env::var(name).is_ok_and(|found| found == value);
-    if is("PROFILE", "release") && is("DEBUG", "false") && is("CARGO_CFG_TARGET_OS", "linux") {
+    let is_linux = is("CARGO_CFG_TARGET_OS", "linux");
+
+    // The benchmarks run this script too, from another folder.
+    let source = PathBuf::from(env::var("OUT_DIR")?).join("allocator.c");
+    fs::write(&source, include_str!("allocator.c"))?;
+
+    let mut allocator = cc::Build::new();
+    if is_linux && is("CARGO_CFG_TARGET_ENV", "gnu") && is("CARGO_FEATURE_JEMALLOC", "1") {
+        allocator.define("REPLACES_MALLOC", None);
+    }
+
+    // jemalloc and glibc have definitions of their own, so the linker would not pull these from a library.
+    for object in allocator.file(source).try_compile_intermediates()? {
+        println!("cargo::rustc-link-arg-bins={}", object.display());
+    }
+
+    if is("PROFILE", "release") && is("DEBUG", "false") && is_linux {
         println!("cargo::rustc-link-arg-bins=-Wl,--strip-all");
     }
+
     // Without any such line, Cargo reruns this script whenever a file of the package changes.
     println!("cargo::rerun-if-env-changed=CC");
     Ok(())
