@@ -31,6 +31,8 @@ const IDLE: Duration = Duration::from_secs(1);
 const KEYS: Duration = Duration::from_millis(20);
 /// How long the relay may take over the queued messages once the stream has broken.
 const DRAIN: Duration = Duration::from_secs(5);
+/// How long the server may refuse checkpoints before the stream is ended.
+const UNREACHABLE_MAX: Duration = Duration::from_secs(1);
 pub(super) const BACKOFF: Backoff = Backoff { first: Duration::from_millis(50), max: IDLE };
 
 pub(super) struct Writer<'a> {
@@ -105,13 +107,23 @@ impl Writer<'_> {
     async fn save(&mut self, checkpoint: &Checkpoint) -> Result<()> {
         let shared = self.shared;
         let lsn = checkpoint.positions.first().map_or(0, |first| first.lsn);
+        let began = Instant::now();
         let mut failures = 0_u32;
         self.wal_end = loop {
-            match shared.source.writes.bounded(OPERATION, self.write(checkpoint, lsn)).await {
-                // If it committed after all, the revision makes the next try a conflict.
-                Err(error) if error.kind() != ErrorKind::Conflict => shared.report(&error),
-                written => break written?,
+            let error =
+                match shared.source.writes.bounded(OPERATION, self.write(checkpoint, lsn)).await {
+                    // If it committed after all, the revision makes the next try a conflict.
+                    Err(error) if error.kind() != ErrorKind::Conflict => error,
+                    written => break written?,
+                };
+            shared.report(&error);
+
+            // A server that shuts down refuses connections, but waits until its stream is confirmed or ended.
+            if error.kind() == ErrorKind::Unreachable && began.elapsed() >= UNREACHABLE_MAX {
+                self.broken.get_or_init(|| error);
+                self.feedback.log_out().await;
             }
+
             self.confirm(0).await;
             failures = failures.saturating_add(1);
             sleep(BACKOFF.wait_with_jitter(failures)).await;

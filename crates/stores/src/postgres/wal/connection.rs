@@ -92,6 +92,7 @@ impl Connection {
             address: address.clone(),
             timeout,
             sender_is_busy: Arc::clone(&is_busy),
+            has_logged_out: false,
         };
         let sender = Sender {
             pid,
@@ -219,6 +220,7 @@ impl Changes {
 pub(super) struct Feedback {
     to: WriteHalf<Transport>,
     sender_is_busy: Arc<AtomicBool>,
+    has_logged_out: bool,
     address: String,
     timeout: Duration,
 }
@@ -236,6 +238,13 @@ impl Feedback {
         }
         update.put_u8(ping.into());
         self.send(b'd', &update).await
+    }
+
+    /// Ends the stream without waiting for the server. A failure means that it has ended already.
+    pub(super) async fn log_out(&mut self) {
+        if !std::mem::replace(&mut self.has_logged_out, true) {
+            drop(self.send(b'X', &[]).await);
+        }
     }
 
     async fn send(&mut self, tag: u8, body: &[u8]) -> Result<()> {

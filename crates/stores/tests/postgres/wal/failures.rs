@@ -12,6 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use super::{Shop, TIMEOUT, failures, insert, store_of};
+use crate::postgres::fixture::connect;
 use crate::postgres::full_disk::REFUSING;
 
 const DROP: &str = "SELECT pg_drop_replication_slot('sendoff')";
@@ -203,4 +204,26 @@ async fn the_slot_is_taken_over_after_the_clock_is_set_back() {
     shop.start();
     shop.sql(&insert("a2")).await;
     shop.delivers("a2").await;
+}
+
+#[tokio::test]
+async fn a_relay_lets_the_server_shut_down_and_continues_after_its_restart() {
+    let mut shop = Shop::ready().await;
+    shop.start();
+    shop.sql(&insert("a1")).await;
+    shop.delivers("a1").await;
+    shop.slot_catches_up().await;
+
+    // The relay must keep running while the server stops.
+    let data = shop.server.data();
+    let mut server = shop.server;
+    let stop = tokio::task::spawn_blocking(move || server.stop().map(|()| server));
+    shop.server = timeout(TIMEOUT, stop).await.expect("the server has stopped").unwrap().unwrap();
+    assert!(!data.join("postmaster.pid").exists(), "the shutdown was not clean");
+
+    shop.server.restart().unwrap();
+    shop.client = connect(&shop.url).await;
+    shop.sql(&insert("a2")).await;
+    shop.delivers("a2").await;
+    assert_eq!(shop.delivered(), "a1 a2");
 }
