@@ -140,13 +140,16 @@ fn filter_like(entries: &[Detail]) -> HandlingFilter {
 }
 
 async fn list(world: &World, mut filter: HandlingFilter) -> Listing {
-    let counts = count_messages(&world.store, &filter).await.unwrap();
-
     // The pages are small enough to end anywhere, and large enough to be few.
-    let total = u32::try_from(counts.counts.values().sum::<u64>()).unwrap();
+    let estimate = count_messages(&world.store, &filter).await.unwrap();
+    let total = u32::try_from(estimate.counts.values().sum::<u64>()).unwrap();
     filter.limit = (total / fastrand::u32(1..6) + 1).min(HandlingFilter::LIMIT_MAX);
 
-    Listing { entries: pages(world, &filter).await, filter, counts }
+    // A census only notices changes after its first list, so the counts to check must follow that list.
+    let entries = pages(world, &filter).await;
+    let counts = count_messages(&world.store, &filter).await.unwrap();
+
+    Listing { filter, entries, counts }
 }
 
 async fn pages(world: &World, filter: &HandlingFilter) -> Vec<Detail> {
