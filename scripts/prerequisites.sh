@@ -204,6 +204,27 @@ need_valkey() {
     install_with "Valkey $version" micromamba create -y -p "$folder" -c conda-forge "valkey-server=$version"
 }
 
+# Debian 12 has PgBouncer 1.18, which cannot keep prepared statements. So this builds Debian 13's.
+need_current_pgbouncer() {
+    [ ! -x "$SENDOFF_TEST_TOOLS/pgbouncer/pgbouncer" ] || return 0
+    need_packages pgbouncer
+    install_with "a current PgBouncer" build_pgbouncer "$SENDOFF_TEST_TOOLS/pgbouncer"
+}
+
+missing_pgbouncer_packages() { [ -e /usr/include/event2/event.h ] || echo libevent-dev; }
+
+build_pgbouncer() (
+    local work=$scratch/pgbouncer-source
+    local apt=(apt-get -o "Dir::Etc::SourceList=$work/sources.list" -o Dir::Etc::SourceParts=-
+        -o "Dir::State::Lists=$work/lists" -o "Dir::Cache=$work/cache")
+
+    mkdir -p "$work"/{lists,cache} "$1" && cd "$work" || return
+    echo "deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian trixie main" >sources.list
+    "${apt[@]}" update && "${apt[@]}" source --download-only pgbouncer && tar -xf pgbouncer_*.orig.tar.* || return
+
+    cd pgbouncer-*/ && ./configure --without-cares CFLAGS=-O1 && make pgbouncer && cp pgbouncer "$1"
+)
+
 need_mysql() {
     local folder=$SENDOFF_TEST_TOOLS/mysql-$1
     if [ -x "$folder/bin/mysqld" ] && [ -x "$folder/bin/mysqldump" ]; then return 0; fi

@@ -15,7 +15,7 @@ use sendoff_core::store::delivery::{DeliveryFilter, DeliveryStore};
 use sendoff_core::time::Clock;
 use sendoff_core::{Inbox, Message, Outbox};
 use sendoff_stores::mysql::{self, MySqlOptions, MySqlStore};
-use sendoff_stores::postgres::{self, PostgresOptions, PostgresStore, SchemaName};
+use sendoff_stores::postgres::{self, Pooler, PostgresOptions, PostgresStore, SchemaName};
 use sendoff_stores::sqlite::{self, SqliteOptions, SqliteStore};
 use sqlx::pool::PoolOptions;
 use tempfile::TempDir;
@@ -122,6 +122,14 @@ impl Database {
             Self::Sqlite(folder, _) => open_sqlite(folder, SqliteOptions::default().busy_timeout),
             Self::SimulatedSqlite(sqlite) => sqlite.open(),
         }
+    }
+
+    /// Opens it with the setting for a pooler that keeps prepared statements. Only PostgreSQL has that.
+    pub(crate) fn open_as_pooled(&self) -> Store {
+        let Self::Postgres(url, _) = self else { return self.open() };
+
+        let options = PostgresOptions { pooler: Pooler::Prepared, ..PostgresOptions::default() };
+        Arc::new(PostgresStore::new(url, options).unwrap()).into_store()
     }
 
     /// Opens it with long timeouts, because a command must not fail on a busy machine.

@@ -220,7 +220,11 @@ impl Host {
 
     fn worker(&self) -> Worker {
         let world = &self.world;
-        let store = world.database.open();
+        let store = if world.scenario.is_pooled {
+            world.database.open_as_pooled()
+        } else {
+            world.database.open()
+        };
         let link = Arc::new(Link {
             world: world.clone(),
             store: store.deliveries().unwrap(),

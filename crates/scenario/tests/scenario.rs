@@ -44,6 +44,8 @@ pub(crate) struct Scenario {
     pub(crate) aftermath: u32,
     /// Only PostgreSQL has this option.
     pub(crate) wakes_on_send: bool,
+    /// The workers have `postgres.pooler = "prepared"`.
+    pub(crate) is_pooled: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -120,6 +122,7 @@ impl Scenario {
             features: half(&mut swarm.rng),
             aftermath: if swarm.plight.is_some() { 20 } else { swarm.pick(&[0, 8]) },
             wakes_on_send: seed.is_multiple_of(2),
+            is_pooled: seed % 4 == 1,
             versions,
             events,
         };

@@ -3900,12 +3900,17 @@ BEGIN
 END
 $function$;
 
-CREATE OR REPLACE FUNCTION sendoff.send(topic text, key text DEFAULT NULL::text, body bytea DEFAULT '\x'::bytea, headers jsonb DEFAULT '{}'::jsonb, source text DEFAULT 'sql'::text, id text DEFAULT (gen_random_uuid())::text, due_at timestamp with time zone DEFAULT NULL::timestamp with time zone)
+CREATE OR REPLACE FUNCTION sendoff.send(topic text, key text DEFAULT NULL::text, body bytea DEFAULT '\x'::bytea, headers jsonb DEFAULT '{}'::jsonb, source text DEFAULT 'sql'::text, id text DEFAULT NULL::text, due_at timestamp with time zone DEFAULT NULL::timestamp with time zone)
  RETURNS text
  LANGUAGE plpgsql
 AS $function$
 BEGIN
-    IF id IS NULL THEN id := pg_catalog.gen_random_uuid(); END IF;
+    IF id IS NULL THEN
+        id := pg_catalog.concat(
+            pg_catalog.lpad(pg_catalog.to_hex((pg_catalog.date_part('epoch', pg_catalog.clock_timestamp())
+                                               OPERATOR(pg_catalog.*) 1000)::pg_catalog.int8), 12, '0'),
+            '7', pg_catalog.substr(pg_catalog.gen_random_uuid()::pg_catalog.text, 16))::pg_catalog.uuid;
+    END IF;
     INSERT INTO sendoff.outbox (id, source, topic, key, headers, body, due_at)
     VALUES (id, coalesce(source, 'sql'), topic, key, coalesce(headers, '{}'),
             coalesce(body, ''), due_at);
@@ -3913,16 +3918,20 @@ BEGIN
 END
 $function$;
 
-CREATE OR REPLACE FUNCTION sendoff.send_json(topic text, key text DEFAULT NULL::text, body jsonb DEFAULT '{}'::jsonb, headers jsonb DEFAULT '{}'::jsonb, source text DEFAULT 'sql'::text, id text DEFAULT (gen_random_uuid())::text, due_at timestamp with time zone DEFAULT NULL::timestamp with time zone)
+CREATE OR REPLACE FUNCTION sendoff.send_json(topic text, key text DEFAULT NULL::text, body jsonb DEFAULT '{}'::jsonb, headers jsonb DEFAULT '{}'::jsonb, source text DEFAULT 'sql'::text, id text DEFAULT NULL::text, due_at timestamp with time zone DEFAULT NULL::timestamp with time zone)
  RETURNS text
  LANGUAGE plpgsql
 AS $function$
 DECLARE
     typed pg_catalog.jsonb;
 BEGIN
-    -- The usual call evaluates only this expression.
-    IF headers OPERATOR(pg_catalog.<>) '{}' OR id IS NULL THEN
-        IF id IS NULL THEN id := pg_catalog.gen_random_uuid(); END IF;
+    IF id IS NULL THEN
+        id := pg_catalog.concat(
+            pg_catalog.lpad(pg_catalog.to_hex((pg_catalog.date_part('epoch', pg_catalog.clock_timestamp())
+                                               OPERATOR(pg_catalog.*) 1000)::pg_catalog.int8), 12, '0'),
+            '7', pg_catalog.substr(pg_catalog.gen_random_uuid()::pg_catalog.text, 16))::pg_catalog.uuid;
+    END IF;
+    IF headers OPERATOR(pg_catalog.<>) '{}' THEN
         IF pg_catalog.jsonb_typeof(headers) OPERATOR(pg_catalog.<>) 'object' THEN
             RAISE invalid_parameter_value USING MESSAGE = 'headers must be a JSON object';
         END IF;
@@ -3938,12 +3947,17 @@ BEGIN
 END
 $function$;
 
-CREATE OR REPLACE FUNCTION sendoff.send_text(topic text, key text DEFAULT NULL::text, body text DEFAULT ''::text, headers jsonb DEFAULT '{}'::jsonb, source text DEFAULT 'sql'::text, id text DEFAULT (gen_random_uuid())::text, due_at timestamp with time zone DEFAULT NULL::timestamp with time zone)
+CREATE OR REPLACE FUNCTION sendoff.send_text(topic text, key text DEFAULT NULL::text, body text DEFAULT ''::text, headers jsonb DEFAULT '{}'::jsonb, source text DEFAULT 'sql'::text, id text DEFAULT NULL::text, due_at timestamp with time zone DEFAULT NULL::timestamp with time zone)
  RETURNS text
  LANGUAGE plpgsql
 AS $function$
 BEGIN
-    IF id IS NULL THEN id := pg_catalog.gen_random_uuid(); END IF;
+    IF id IS NULL THEN
+        id := pg_catalog.concat(
+            pg_catalog.lpad(pg_catalog.to_hex((pg_catalog.date_part('epoch', pg_catalog.clock_timestamp())
+                                               OPERATOR(pg_catalog.*) 1000)::pg_catalog.int8), 12, '0'),
+            '7', pg_catalog.substr(pg_catalog.gen_random_uuid()::pg_catalog.text, 16))::pg_catalog.uuid;
+    END IF;
     INSERT INTO sendoff.outbox (id, source, topic, key, headers, body, due_at)
     VALUES (id, coalesce(source, 'sql'), topic, key, coalesce(headers, '{}'),
             pg_catalog.convert_to(coalesce(body, ''), 'UTF8'), due_at);

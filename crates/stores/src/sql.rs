@@ -12,6 +12,8 @@ pub(crate) mod browse;
 pub(crate) mod delivery;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 pub(crate) mod inbox;
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+pub(crate) mod lease;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub(crate) mod locks;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
@@ -23,6 +25,8 @@ pub(crate) mod seen;
 pub(crate) mod sequence;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub(crate) mod step;
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+pub(crate) mod time;
 #[cfg_attr(
     not(any(feature = "mysql", feature = "sqlite")),
     allow(dead_code, reason = "PostgreSQL only reads rows")

@@ -110,6 +110,7 @@ mod warnings;
 mod webhook;
 mod worker;
 mod worker_advice;
+mod worker_cost;
 mod worker_fan_out;
 mod worker_features;
 mod worker_on_call;

@@ -22,10 +22,10 @@ fn psql(url: &str, statements: &[&str]) -> String {
 }
 
 /// PgBouncer sets the first two excluded settings for each client. The third is reset by every
-/// transaction, but keeps its source.
+/// transaction, but keeps its source. A newer PgBouncer manages the statements that it has renamed.
 const LEFTOVERS: &str = "SELECT name FROM pg_settings WHERE source = 'session' \
         AND name NOT IN ('application_name', 'client_encoding', 'transaction_isolation') \
-    UNION ALL SELECT statement FROM pg_prepared_statements \
+    UNION ALL SELECT statement FROM pg_prepared_statements WHERE name !~ '^PGBOUNCER_' \
     UNION ALL SELECT 'an advisory lock' FROM pg_locks WHERE locktype = 'advisory' \
         AND pid = pg_backend_pid() \
     UNION ALL SELECT pg_listening_channels() \

@@ -96,7 +96,13 @@ pub async fn the_reports_of_workers_add_up<S: Subject>() -> Result<()> {
             (3, handled, 2, Duration::from_secs(8));
         report.running.insert("billing".to_owned(), running);
         report.attempts.insert("billing".to_owned(), attempts);
+
+        // Another subscriber's successes must not end this one's failures.
+        attempts.handled = 7;
+        report.attempts.insert("mail".to_owned(), attempts);
         store.heartbeat(worker, lease, &report).await?;
+        assert_eq!(store.periods("mail", Period::TOTAL).await?[0].failures_in_a_row, 0);
+
         let total = store.periods("billing", Period::TOTAL).await?[0];
         assert_eq!(
             (total.failures_in_a_row, total.failing_since.is_some()),

@@ -46,6 +46,31 @@ pub async fn a_claim_keeps_to_its_limits<S: Subject>() -> Result<()> {
     Ok(())
 }
 
+/// One exchange can claim for several subscribers.
+pub async fn each_queue_of_a_claim_has_its_own_limits<S: Subject>() -> Result<()> {
+    let (_subject, client) = start::<S>().await?;
+    let all = subscribers(&[("audit", ">"), ("billing", ">"), ("mail", ">")]);
+    for id in ["1", "2", "3", "4"] {
+        client.deliveries.fan_out(&all, &[client.send(message(id)?).await?]).await?;
+    }
+
+    // Each message has 100 bytes.
+    let mut exchange = exchange(ready(9));
+    exchange.bytes_max = 201;
+    for (queue, from, rows_max) in [
+        ("audit", Timestamp::UNIX_EPOCH, 1),
+        ("mail", Timestamp::MAX, 9),
+        ("unknown", Timestamp::UNIX_EPOCH, 9),
+    ] {
+        exchange.wants.push(Want::Ready { queue: queue.to_owned(), from, rows_max });
+    }
+
+    let rows = client.deliveries.exchange(&exchange).await?.rows;
+    let claimed = rows.iter().map(|row| format!("{} {}", row.subscriber, row.names.id));
+    assert_eq!(Vec::from_iter(claimed), ["audit 1", "billing 1", "billing 2", "billing 3"]);
+    Ok(())
+}
+
 /// A store may claim a delivery with its fan-out, or with the end of the delivery before it. A store that
 /// does neither leaves the same deliveries ready.
 pub async fn early_claims_keep_order_and_limits<S: Subject>() -> Result<()> {

@@ -28,7 +28,7 @@ pub mod selection;
 pub use fixture::Subject;
 
 /// The number of cases in the suite.
-pub const CASES: usize = 71;
+pub const CASES: usize = 72;
 
 /// Checks a generated list of cases against the committed count and the source files.
 pub fn check_the_list(listed: &[&str]) {
@@ -111,6 +111,7 @@ macro_rules! delivery_suite {
             claim {
                 only_the_first_of_a_key_is_claimed
                 a_claim_keeps_to_its_limits
+                each_queue_of_a_claim_has_its_own_limits
                 early_claims_keep_order_and_limits
                 a_dead_workers_claim_is_taken_over
                 an_append_does_not_miss_the_end_of_its_key

@@ -41,6 +41,21 @@ impl PgBouncer {
         }
     }
 
+    /// Whether the installed version keeps prepared statements with its default settings, as 1.24 and later do.
+    ///
+    /// # Errors
+    /// If `pgbouncer` is not installed, or does not print its version.
+    pub fn keeps_statements() -> io::Result<bool> {
+        let output = std::process::Command::new(pgbouncer()?).arg("--version").output()?;
+        let text = String::from_utf8_lossy(&output.stdout);
+
+        let minor = text.strip_prefix("PgBouncer 1.").and_then(|rest| rest.split('.').next());
+        let minor = minor.and_then(|minor| minor.parse::<u32>().ok());
+        minor
+            .map(|minor| minor >= 24)
+            .ok_or_else(|| io::Error::other("PgBouncer has an unknown version"))
+    }
+
     /// Returns a URL that reaches the database in `url` through this pooler.
     #[must_use]
     pub fn url_of(&self, url: &str) -> String {

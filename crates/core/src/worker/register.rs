@@ -10,7 +10,7 @@ use crate::message::{RESERVED_PREFIX, TopicPattern};
 use crate::relay::Routes;
 use crate::relay::subscribers::listing;
 use crate::schedule::Schedule;
-use crate::store::delivery::{Listing, Subscribers, TargetsOf};
+use crate::store::delivery::{Listing, Peers, Subscribers, TargetsOf};
 use crate::store::{LiveRelay, RelayId};
 
 pub(super) async fn at_start(setup: &Setup) -> Result<()> {
@@ -30,6 +30,30 @@ pub(super) async fn at_start(setup: &Setup) -> Result<()> {
 
 /// Also forgets the subscribers' other topics, if no worker has renewed those within `keep`.
 pub(super) async fn renew(setup: &Setup, keep: Duration) -> Result<()> {
+    setup.deliveries.register(&registration(setup), keep).await
+}
+
+/// Whether [`renew`] would only repeat what another replica has written `within` this time.
+pub(super) fn is_fresh(setup: &Setup, peers: &Peers, within: Duration, keep: Duration) -> bool {
+    let own = registration(setup);
+
+    let is_renewed = |name: &String, topic: &TopicPattern| {
+        let ago = peers.registered_ago.get(&(name.clone(), topic.as_str().to_owned()));
+        ago.is_some_and(|ago| *ago < within)
+    };
+    let has_expired_topic = peers
+        .registered_ago
+        .iter()
+        .any(|((name, _), ago)| own.topics.contains_key(name) && *ago >= keep);
+
+    !has_expired_topic
+        && own
+            .topics
+            .iter()
+            .all(|(name, topics)| topics.iter().all(|topic| is_renewed(name, topic)))
+}
+
+fn registration(setup: &Setup) -> Subscribers {
     let mut own = setup.own();
     own.list_queues();
     for one in setup.subscribers.iter().filter(|one| one.on_give_up.is_some()) {
@@ -38,7 +62,7 @@ pub(super) async fn renew(setup: &Setup, keep: Duration) -> Result<()> {
     if let Some(targets) = setup.routes.as_ref().and_then(listing) {
         own.list(TargetsOf::Workers, targets);
     }
-    setup.deliveries.register(&own, keep).await
+    own
 }
 
 /// Whether the relay runs outside a worker.

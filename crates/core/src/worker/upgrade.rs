@@ -32,9 +32,10 @@ const VERSION: &str = "version:";
 /// Whether each worker has targets, by its id. Workers of 0.1.3 refuse to start beside a relay that is not listed.
 const WORKERS: &str = "$sendoff.workers";
 
-const TTL: Option<Duration> = Some(Duration::from_secs(60));
+/// Every replica writes the items, and only 0.1.3 needs them, so they last long.
+const TTL: Option<Duration> = Some(Duration::from_secs(300));
 
-const RENEW_EVERY: Duration = Duration::from_secs(25);
+const RENEW_EVERY: Duration = Duration::from_secs(120);
 
 /// A running worker's part in the upgrade.
 #[derive(Default)]

@@ -28,6 +28,9 @@ const WAIT_PER_WORKER: Duration = Duration::from_millis(250);
 
 const REGISTER_EVERY: Duration = Duration::from_secs(10);
 
+/// A worker leaves a registration of this age alone, so that more replicas do not write more.
+const FRESH_FOR: Duration = Duration::from_secs(5);
+
 /// How long a subscriber keeps a topic that no running worker has, as during a deploy.
 const KEEP_TOPICS: Duration = Duration::from_secs(60);
 
@@ -98,15 +101,22 @@ impl<'a> Watch<'a> {
 
     async fn check(&mut self) -> Result<Role> {
         let (setup, is_due) = (self.setup, Instant::now() >= self.next_renewal);
-        if is_due && let Err(error) = self.renew().await {
-            // Once the worker is registered, a locked row of the registry must not keep it from relaying.
-            if self.role.is_none() {
-                return Err(error);
+        let mut peers = setup.deliveries.peers().await?;
+
+        if is_due {
+            match self.renew(&peers).await {
+                Ok(true) => peers = setup.deliveries.peers().await?,
+                Ok(false) => {}
+                // Once the worker is registered, a locked row of the registry must not keep it from relaying.
+                Err(error) if self.role.is_some() => self.failed(&error),
+                Err(error) => return Err(error),
             }
-            self.failed(&error);
         }
-        let (mut registry, mut peers) =
-            (setup.deliveries.subscribers().await?, setup.deliveries.peers().await?);
+
+        let mut registry = match peers.registry.take() {
+            Some(registry) => registry,
+            None => setup.deliveries.subscribers().await?,
+        };
         let relays = match peers.relays.take() {
             Some(relays) => relays,
             None => setup.live_relays().await?,
@@ -147,17 +157,24 @@ impl<'a> Watch<'a> {
         Ok(role)
     }
 
-    async fn renew(&mut self) -> Result<()> {
+    /// Returns whether it wrote to the registry.
+    async fn renew(&mut self, peers: &Peers) -> Result<bool> {
         if self.role.is_none() {
             register::warn_of_taken_topics(self.setup, &self.setup.deliveries.subscribers().await?);
         }
 
         // After an outage, the other versions of the subscribers get time to register again.
         let is_steady = self.up_since.elapsed() >= REGISTER_EVERY * 2;
-        register::renew(self.setup, if is_steady { KEEP_TOPICS } else { Duration::MAX }).await?;
+        let keep = if is_steady { KEEP_TOPICS } else { Duration::MAX };
+
+        let must_write = !register::is_fresh(self.setup, peers, FRESH_FOR, keep);
+        if must_write {
+            register::renew(self.setup, keep).await?;
+        }
+
         self.upgrade.renew(self.setup).await?;
         self.next_renewal = Instant::now() + REGISTER_EVERY;
-        Ok(())
+        Ok(must_write)
     }
 
     /// Tells the intakes who shares their queues.

@@ -26,12 +26,13 @@ const RUN: [&str; 12] = [
     "sql_query(",
 ];
 /// Statements that name no schema object.
-const NAMELESS: [&str; 7] = [
+const NAMELESS: [&str; 8] = [
     "BEGIN",
     "BEGIN_COMMITTED",
     "COMMIT",
     "DEALLOCATIONS",
     "HEARTBEAT",
+    "IS_IN_TRANSACTION",
     "ROLLBACK",
     "STEP_SETTINGS",
 ];

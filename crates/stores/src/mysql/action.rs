@@ -21,7 +21,8 @@ pub(super) async fn try_act(
 ) -> Result<ActionResult> {
     let mut connection = store.admin.get("changing messages").await?;
     // Afterwards a lane with an owner counts as leased, even if that has just expired.
-    connection.each(vec![sql::claim::fence_expired(), sql::action::delete_expired()]).await?;
+    super::lease::fence_expired(&mut connection).await?;
+    connection.batch(sql::action::delete_expired()).await?;
     let plan = plan(&mut connection, action, messages).await?;
     let mut statements = sql::action::apply(&plan);
     statements.push(sql::holds::blockers_among(plan.removed().into_iter()));

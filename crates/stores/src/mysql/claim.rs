@@ -136,7 +136,7 @@ async fn begin(
                 .detail(format!("the relay {} leases its lanes", lane.text(0)))
                 .advice("stop that relay, or run this one with lanes too"));
         }
-        connection.batch(sql::claim::fence_expired()).await?;
+        super::lease::fence_expired(connection).await?;
     }
     Ok(None)
 }

@@ -7,12 +7,13 @@ use sendoff_core::store::{LaneState, LeaseGrant, LeaseRequest};
 use sendoff_core::time::Timestamp;
 use sendoff_core::{ErrorKind, Result};
 
-use super::connection::last;
+use super::connection::{Connection, last};
 use super::executor::Row;
 use super::holds;
 use super::sql::lease as sql;
 use super::store::MySqlStore;
-use crate::sql::outbox::micros;
+use crate::sql::lease::{FLOOR_LAG_MAX, WRITE_AHEAD};
+use crate::sql::time::micros;
 use crate::sweep::log_failure;
 
 /// How long a frozen relay can keep lanes locked, and so delay the other relays' renewals.
@@ -32,18 +33,38 @@ pub(super) async fn lease(store: &MySqlStore, request: &LeaseRequest) -> Result<
         relays.rows.iter().map(|row| (row.text(0), time(row, 1))).collect();
     let me = request.relay.as_str();
     let others = heartbeats.iter().filter(|(id, until)| *id != me && **until > now).count();
-    let before: Vec<LaneState> = rows.rows.iter().map(state).collect();
-    let mut after = before.clone();
+    let stored: Vec<LaneState> = rows.rows.iter().map(state).collect();
+
     // A lane's lease ends with its owner's heartbeat. If the owner has left, it lasts at most ours.
     let ours = now.checked_add(request.ttl).unwrap_or(Timestamp::MAX);
-    for lane in &mut after {
+    let mut lanes = stored.clone();
+    for lane in &mut lanes {
         if let Some(owner) = &lane.owner {
             lane.until = lane.until.min(heartbeats.get(owner).copied().unwrap_or(ours));
         }
     }
-    let grant = request.apply(&mut after, others, now);
+    let grant = request.apply(&mut lanes, others, now);
 
-    let changed = after.iter().enumerate().filter(|(lane, state)| **state != before[*lane]);
+    // Relays of other versions may not look at heartbeats, so nothing is written ahead beside them.
+    let is_other_version =
+        |relay: &Row| relay.maybe_text(2).as_deref() != Some(env!("CARGO_PKG_VERSION"));
+    if !relays.rows.iter().any(|relay| time(relay, 1) > now && is_other_version(relay)) {
+        let has_heartbeat = |owner: &str| {
+            if owner == me {
+                grant.relays > others
+            } else {
+                heartbeats.get(owner).is_some_and(|until| *until > now)
+            }
+        };
+
+        for (lane, stored) in lanes.iter_mut().zip(&stored) {
+            if lane.owner.as_deref().is_some_and(has_heartbeat) && lane.epoch == stored.epoch {
+                write_ahead(lane, stored);
+            }
+        }
+    }
+
+    let changed = lanes.iter().enumerate().filter(|(lane, state)| **state != stored[*lane]);
     let mut statements: Vec<_> =
         changed.map(|(lane, state)| sql::write_lane(lane, state)).collect();
     let now = now.as_microsecond();
@@ -57,6 +78,32 @@ pub(super) async fn lease(store: &MySqlStore, request: &LeaseRequest) -> Result<
         log_failure("held_messages", &error);
     }
     Ok(grant)
+}
+
+/// Leaves a lane that has kept its live owner as it is stored, or else extends it well beyond the heartbeat.
+fn write_ahead(lane: &mut LaneState, stored: &LaneState) {
+    let ahead = lane.until.checked_add(WRITE_AHEAD).unwrap_or(Timestamp::MAX);
+    let floor_lag = lane.floor.saturating_sub(stored.floor);
+
+    if (lane.until..=ahead).contains(&stored.until) && (0..=FLOOR_LAG_MAX).contains(&floor_lag) {
+        lane.clone_from(stored);
+    } else {
+        lane.until = ahead;
+    }
+}
+
+/// Takes expired lanes from their owners, whose results are then fenced.
+pub(super) async fn fence_expired(connection: &mut Connection) -> Result<()> {
+    // Locking the lanes would wait for the claims of row-lock relays, so look first.
+    if connection.rows(sql::expired()).await?.is_empty() {
+        return Ok(());
+    }
+
+    let [expired] = last(connection.begin_with(LOCKED_IDLE_MAX, None, &sql::lock_expired()).await?);
+    if !expired.rows.is_empty() {
+        connection.batch(sql::revoke(&expired.integers())).await?;
+    }
+    connection.commit().await
 }
 
 fn state(row: &Row) -> LaneState {

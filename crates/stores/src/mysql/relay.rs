@@ -17,7 +17,7 @@ use super::store::MySqlStore;
 use super::{
     action, backlog, fetch, history, lease, pause, settle, sql, stall, sweep, uncommitted,
 };
-use crate::sql::outbox::micros;
+use crate::sql::time::micros;
 use crate::sweep::Sweep;
 
 #[async_trait]

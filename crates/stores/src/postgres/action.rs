@@ -1,19 +1,18 @@
 //! Applies operators' actions, and reads what they ask of relays.
 
 use std::collections::HashSet;
-use std::time::Duration;
 
 use sendoff_core::Result;
 use sendoff_core::store::{
     ActionPlan, ActionRequest, ActionResult, ActionRow, FetchResult, MessageAction, MessageRef,
 };
-use sendoff_core::time::whole_micros;
 use tokio_postgres::types::ToSql;
 
 use super::pool::{Checkout, Pool};
 use super::sql::{self, action as statements};
 use super::wire::fields;
 use crate::sql::action as decode;
+use crate::sql::time::micros;
 
 const OPERATION: &str = "changing messages";
 
@@ -63,7 +62,6 @@ async fn read(checkout: &mut Checkout<'_>, seqs: &[i64]) -> Result<Vec<ActionRow
 
 /// Returns the number of held rows that go on.
 async fn apply(checkout: &mut Checkout<'_>, plan: &ActionPlan) -> Result<u64> {
-    let micros = |time: Duration| i64::try_from(whole_micros(time)).unwrap_or(i64::MAX);
     let lasts = [ActionRequest::HANDOVER_FOR, ActionRequest::NOTICE_FOR].map(micros);
     let requests: [&(dyn ToSql + Sync); 4] = [&plan.handovers, &plan.notices, &lasts[0], &lasts[1]];
     checkout.query_in_transaction(statements::REQUEST, &requests).await?;

@@ -6,7 +6,6 @@ use sendoff_core::store::doctor::{
 };
 use sendoff_core::store::{Doctor, Finding, OutboxAdmin};
 use sendoff_core::text::counted;
-use sendoff_core::time::whole_micros;
 use sendoff_core::{ErrorKind, Result};
 use tokio_postgres::Row;
 
@@ -19,6 +18,7 @@ use super::wal::{emit, slots};
 use super::{admin, sql};
 use crate::server_checks::unreadable;
 use crate::sql::sequence;
+use crate::sql::time::micros;
 
 const OPERATION: &str = "checking the store";
 
@@ -75,7 +75,7 @@ impl PostgresStore {
             self.read(OPERATION, sql::EXAMINE_WAKE_ON_SEND, &[]).await?.iter().map(wake_on_send),
         );
         findings.push(self.examine_sequences().await?);
-        let age = i64::try_from(whole_micros(limits.old_transaction)).unwrap_or(i64::MAX);
+        let age = micros(limits.old_transaction);
         findings
             .push(transactions(&self.read(OPERATION, sql::EXAMINE_TRANSACTIONS, &[&age]).await?));
         let standbys = self.read_by_index(OPERATION, sql::EXAMINE_STANDBYS, &[&age]).await?;

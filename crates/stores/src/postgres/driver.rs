@@ -24,7 +24,7 @@ const SCHEMA: Setting = Setting::new("postgres.schema", Kind::Text)
     .flag("schema", "NAME")
     .help("PostgreSQL schema that holds the outbox");
 const POOLER: Setting =
-    Setting::new("postgres.pooler", Kind::Word(&["none", "transaction", "session"]))
+    Setting::new("postgres.pooler", Kind::Word(&["none", "transaction", "session", "prepared"]))
         .default("none")
         .help(
             "Mode of the connection pooler; with `none`, a detected pooler counts as `transaction`",
@@ -169,6 +169,7 @@ impl PostgresOptions {
             pooler: match options.text(&POOLER) {
                 Some("transaction") => Pooler::Transaction,
                 Some("session") => Pooler::Session,
+                Some("prepared") => Pooler::Prepared,
                 _ => Pooler::None,
             },
             schema: options.parse(&SCHEMA, |name| SchemaName::new(name))?,

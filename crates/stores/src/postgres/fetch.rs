@@ -28,7 +28,7 @@ use super::sql;
 use super::wire::{Json, Time};
 
 pub(super) use held::fetch_held;
-pub(super) use idle::is_idle;
+pub(super) use idle::idle_poll;
 pub(super) use index::RootsIndex;
 pub(super) use senders::still_open;
 pub(super) use unassigned::assigning_lanes;

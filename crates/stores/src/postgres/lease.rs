@@ -1,20 +1,21 @@
 //! Leases lanes in one transaction, and releases held rows that have lost their blocker.
 
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::{join, join4};
 use sendoff_core::lane::Lane;
 use sendoff_core::store::{Ask, LaneLease, LeaseGrant, LeaseRequest, RelayId};
-use sendoff_core::time::whole_micros;
 use sendoff_core::{Error, ErrorKind, Result};
 use tokio_postgres::Row;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::ToSql;
 
 use super::fetch::lane_number;
-use super::pool::Pool;
+use super::pool::{Checkout, Pool};
 use super::sql;
+use crate::sql::lease::{FLOOR_LAG_MAX, WRITE_AHEAD};
+use crate::sql::time::micros;
 
 pub(super) const OPERATION: &str = "leasing lanes";
 
@@ -22,45 +23,6 @@ pub(super) const OPERATION: &str = "leasing lanes";
 const KEYS_MAX: i64 = 2_000;
 /// How long that check waits for a lock. It occupies the connection that stall checks need.
 const LOCK_WAIT: Duration = Duration::from_millis(200);
-
-/// Since when a snapshot has kept the server from removing dead row versions.
-///
-/// Each renewal would add one to every lane, and make all reads of the lanes slower. So the lanes'
-/// expiry is written ahead, further as the snapshot ages, and renewals write only the heartbeat.
-#[derive(Debug, Default)]
-pub(super) struct OldSnapshot(Mutex<Option<Seen>>);
-
-#[derive(Debug, Clone, Copy)]
-enum Seen {
-    NoneAt(Instant),
-    Since(Instant),
-}
-
-impl OldSnapshot {
-    const AGE_MIN: Duration = Duration::from_secs(5);
-    /// Well below the hour for which expired heartbeats are kept.
-    const AHEAD_MAX: Duration = Duration::from_secs(30 * 60);
-
-    /// A young snapshot does no harm, so looking at every renewal would only add idle transactions.
-    fn needs_check(&self) -> bool {
-        let seen = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        !matches!(seen, Some(Seen::NoneAt(at)) if at.elapsed() < Self::AGE_MIN)
-    }
-
-    /// Records whether there is one now, and returns how far to write ahead.
-    fn ahead(&self, exists: bool) -> Duration {
-        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match *seen {
-            _ if !exists => *seen = Some(Seen::NoneAt(Instant::now())),
-            Some(Seen::Since(since)) if since.elapsed() >= Self::AGE_MIN => {
-                return (since.elapsed() * 4).min(Self::AHEAD_MAX);
-            }
-            Some(Seen::Since(_)) => {}
-            _ => *seen = Some(Seen::Since(Instant::now())),
-        }
-        Duration::ZERO
-    }
-}
 
 /// Lane leases as column arrays.
 #[derive(Default)]
@@ -82,22 +44,47 @@ impl Lanes {
     }
 }
 
-pub(super) async fn lease(
-    pool: &Pool,
-    old_snapshot: &OldSnapshot,
-    request: &LeaseRequest,
-) -> Result<LeaseGrant> {
+pub(super) async fn lease(pool: &Pool, request: &LeaseRequest) -> Result<LeaseGrant> {
     let mut checkout = pool.checkout(OPERATION).await?;
-    let relay = request.relay.as_str();
-    let ahead = if !request.keep.is_empty() && old_snapshot.needs_check() {
-        // A role that may not see other sessions still gets its lease.
-        let rows = checkout.query(sql::HAS_OLD_SNAPSHOT, &[&relay]).await;
-        old_snapshot.ahead(rows.is_ok_and(|rows| !rows.is_empty()))
-    } else {
-        Duration::ZERO
+
+    let grant = match renew_heartbeat(&mut checkout, request).await? {
+        Some(grant) => grant,
+        None => change_lanes(&mut checkout, request).await?,
     };
-    let micros = |time| i64::try_from(whole_micros(time)).unwrap_or(i64::MAX);
-    let (ttl, ahead) = (micros(request.ttl), micros(ahead));
+    checkout.keep();
+    Ok(grant)
+}
+
+/// The usual renewal: one statement, which writes one row. Returns `None` if any lane needs attention.
+async fn renew_heartbeat(
+    checkout: &mut Checkout<'_>,
+    request: &LeaseRequest,
+) -> Result<Option<LeaseGrant>> {
+    if request.keep.is_empty() || !request.release.is_empty() || request.ask == Ask::Leave {
+        return Ok(None);
+    }
+
+    let keep = Lanes::of(&request.keep);
+    let params: [&(dyn ToSql + Sync); 10] = [
+        &request.relay.as_str(),
+        &micros(request.ttl),
+        &keep.lanes,
+        &keep.epochs,
+        &keep.floors,
+        &checkout.schema().lock(sql::LEASE_LOCK),
+        &env!("CARGO_PKG_VERSION"),
+        &request.target,
+        &(request.ask == Ask::All),
+        &FLOOR_LAG_MAX,
+    ];
+    let rows = checkout.query(sql::RENEW_HEARTBEAT, &params).await?;
+
+    Ok(rows.first().map(|row| to_grant(request.keep.clone(), row.get(0), row.get(1))))
+}
+
+async fn change_lanes(checkout: &mut Checkout<'_>, request: &LeaseRequest) -> Result<LeaseGrant> {
+    let relay = request.relay.as_str();
+    let ttl = micros(request.ttl);
     let keep = Lanes::of(&request.keep);
     let back = Lanes::of(&request.release);
     let machine = Machine::this();
@@ -105,7 +92,7 @@ pub(super) async fn lease(
     let statement = checkout.statement(sql::LEASE).await?;
     let (all, leave) = (request.ask == Ask::All, request.ask == Ask::Leave);
     let share = all || request.ask == Ask::Share;
-    let params: [&(dyn ToSql + Sync); 17] = [
+    let params: [&(dyn ToSql + Sync); 18] = [
         &relay,
         &ttl,
         &keep.lanes,
@@ -122,7 +109,8 @@ pub(super) async fn lease(
         &env!("CARGO_PKG_VERSION"),
         &request.target,
         &all,
-        &ahead,
+        &micros(WRITE_AHEAD),
+        &FLOOR_LAG_MAX,
     ];
     let client = checkout.client();
     let (begin, lock) = (checkout.begin(), sql::lease_lock(checkout.schema()));
@@ -140,11 +128,10 @@ pub(super) async fn lease(
     shortened.map_err(failed)?;
     let rows = leased.map_err(failed)?;
     committed.map_err(failed)?;
-    checkout.keep();
-    grant(&rows)
+    parse_grant(&rows)
 }
 
-fn grant(rows: &[Row]) -> Result<LeaseGrant> {
+fn parse_grant(rows: &[Row]) -> Result<LeaseGrant> {
     let mut counts = None;
     let mut lanes = Vec::with_capacity(rows.len());
     for row in rows {
@@ -162,15 +149,20 @@ fn grant(rows: &[Row]) -> Result<LeaseGrant> {
     let Some((total, relays)) = counts else {
         return Err(Error::new(ErrorKind::Unexpected, OPERATION).detail("the result has no counts"));
     };
+    Ok(to_grant(lanes, total, relays))
+}
+
+fn to_grant(mut lanes: Vec<LaneLease>, total: i64, relays: i64) -> LeaseGrant {
     lanes.sort_unstable_by_key(|lease| lease.lane);
     let relays = usize::try_from(relays).unwrap_or(1);
     let lanes_total = u16::try_from(total).unwrap_or(u16::MAX);
-    Ok(LeaseGrant {
+
+    LeaseGrant {
         lanes,
         share: usize::from(lanes_total).div_ceil(relays.max(1)),
         lanes_total,
         relays,
-    })
+    }
 }
 
 /// The last key checked. The next call continues after it.

@@ -117,9 +117,11 @@ async fn listen_once(connector: &Connector, pool: &Pool, is_separate: bool) -> R
         return std::future::pending().await;
     };
     connector.wake.wake_all();
-    while tokio::time::timeout(connector.options().heartbeat, ended.cancelled()).await.is_err() {
-        // If the connection is in use, that call notices a failure.
-        if let Some(checkout) = pool.listening(OPERATION) {
+
+    let heartbeat = connector.options().heartbeat;
+    while tokio::time::timeout(heartbeat, ended.cancelled()).await.is_err() {
+        // If other calls keep using the connection, they notice a failure.
+        if let Some(checkout) = pool.listening(OPERATION, heartbeat / 2) {
             pool.bounded(OPERATION, checkout.command(sql::HEARTBEAT)).await?;
             checkout.keep();
         }

@@ -115,6 +115,7 @@ pub(super) const MIGRATIONS: [(u32, &str); 16] = [
             include_str!("migrations/0016_queries.sql"),
             include_str!("migrations/0016_grants.sql"),
             include_str!("migrations/0016_batches.sql"),
+            include_str!("migrations/0016_send.sql"),
         ),
     ),
 ];

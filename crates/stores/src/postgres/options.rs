@@ -47,6 +47,11 @@ pub enum Pooler {
     /// A pooler or proxy that gives each client its own server connection, and resets or closes it
     /// afterwards. It is treated as a direct connection.
     Session,
+    /// Like [`Pooler::Transaction`], for a pooler that keeps prepared statements, such as PgBouncer 1.21 with
+    /// `max_prepared_statements`. Relays and workers then prepare theirs.
+    ///
+    /// This is never detected, because a client cannot see whether another pooler in between would mix up the names.
+    Prepared,
 }
 
 impl Default for PostgresOptions {

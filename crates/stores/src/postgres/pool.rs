@@ -124,9 +124,16 @@ impl Pool {
         Ok(Checkout { pool: self, session, operation, is_retired: false, _call: call, slot })
     }
 
-    /// Checks out the connection that listens, if it is idle.
-    pub(super) fn listening(&self, operation: &'static str) -> Option<Checkout<'_>> {
-        let (session, slot) = self.connections.take_if(|session| session.is_listening)?;
+    /// Checks out the connection that listens, if no call has used it for `idle_for`.
+    pub(super) fn listening(
+        &self,
+        operation: &'static str,
+        idle_for: Duration,
+    ) -> Option<Checkout<'_>> {
+        let is_wanted =
+            |session: &Session| session.is_listening && session.used_at.elapsed() >= idle_for;
+        let (session, slot) = self.connections.take_if(is_wanted)?;
+
         let call = self.connector.activity.start();
         Some(Checkout { pool: self, session, operation, is_retired: false, _call: call, slot })
     }
@@ -296,7 +303,8 @@ impl Checkout<'_> {
 
     /// Returns the connection to the pool after a successful call. No transaction may be open.
     pub(super) fn keep(self) {
-        let Self { pool, session, is_retired, slot, .. } = self;
+        let Self { pool, mut session, is_retired, slot, .. } = self;
+        session.used_at = std::time::Instant::now();
         pool.connector.activity.succeed();
         if !is_retired {
             slot.put(session);

@@ -1,6 +1,7 @@
 //! What a lane relay calls: the `OutboxStore` implementation.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -27,8 +28,12 @@ impl OutboxStore for PostgresStore {
     }
 
     async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant> {
-        let leased = lease::lease(&self.leases, &self.old_snapshot, request);
+        let leased = lease::lease(&self.leases, request);
         let grant = self.leases.bounded(lease::OPERATION, leased).await?;
+        if self.has_no_holds.swap(false, Ordering::Relaxed) {
+            return Ok(grant);
+        }
+
         // The lease has succeeded, so a failure here is left for the next call to repair.
         let repaired = lease::release_orphaned_holds(&self.leases, &request.relay, &self.cursor);
         if let Err(error) = self.leases.bounded(lease::OPERATION, repaired).await {
@@ -64,9 +69,17 @@ impl OutboxStore for PostgresStore {
     }
 
     async fn is_idle(&self, lanes: &[LaneCursor], within: Duration) -> Result<bool> {
-        let is_idle =
-            self.fetches.bounded(fetch::OPERATION, fetch::is_idle(&self.fetches, lanes, within));
-        is_idle.await.inspect_err(|_| self.fetch_state.senders.forget())
+        // Once for each lease call is enough. Under an old snapshot, it reads every dead held row.
+        let looks_for_holds = !self.has_no_holds.load(Ordering::Relaxed);
+
+        let poll = fetch::idle_poll(&self.fetches, lanes, within, looks_for_holds);
+        let result = self.fetches.bounded(fetch::OPERATION, poll).await;
+        let found = result.inspect_err(|_| self.fetch_state.senders.forget())?;
+
+        if looks_for_holds || found.has_work {
+            self.has_no_holds.store(!found.has_work && !found.has_holds, Ordering::Relaxed);
+        }
+        Ok(!found.has_work)
     }
 
     fn reads_roots(&self) -> bool {

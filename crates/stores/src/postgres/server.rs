@@ -5,6 +5,7 @@ use sendoff_core::store::Finding;
 use sendoff_core::time::{Clock, Timestamp};
 use tokio_postgres::Row;
 
+use super::options::Pooler;
 use super::pool::Pool;
 use super::provider::{Hosting, NEON};
 use super::session::Connector;
@@ -26,16 +27,25 @@ pub(super) async fn examine_server(pool: &Pool, connector: &Connector) -> Result
         ),
     }];
     if connector.is_pooled() {
-        findings.push(Finding::ok(
-            "pooler",
-            "connected through a pooler, so no session state is used, and LISTEN works only at \
-             postgres.listen_url; if it is in session mode, postgres.pooler = \"session\" is faster",
-        ));
+        findings.push(pooler(connector.options().pooler));
     }
     for row in &rows {
         findings.extend(server(row, begun, Clock::system().now()));
     }
     Ok(findings)
+}
+
+fn pooler(setting: Pooler) -> Finding {
+    let mut detail =
+        "connected through a pooler, so no session state is used, and LISTEN works only \
+                      at postgres.listen_url"
+            .to_owned();
+
+    if setting != Pooler::Prepared {
+        detail += "; if it is in session mode, postgres.pooler = \"session\" is faster; if it is \
+                   PgBouncer 1.21 or later with max_prepared_statements, so is \"prepared\"";
+    }
+    Finding::ok("pooler", detail)
 }
 
 fn server(row: &Row, before: Timestamp, after: Timestamp) -> Vec<Finding> {

@@ -11,11 +11,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
+use futures_util::future::join3;
 use sendoff_core::{Error, ErrorKind, Result};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
-use tokio_postgres::{AsyncMessage, Client, SimpleQueryMessage};
+use tokio_postgres::{AsyncMessage, Client, SimpleQueryMessage, Statement};
 use tokio_util::sync::CancellationToken;
 
 use super::connect::{
@@ -107,7 +108,7 @@ impl Connector {
     pub(super) fn new(url: &str, mut options: PostgresOptions) -> Result<Self> {
         options.check()?;
         let settings = Settings::read(url, &options)?;
-        if settings.pgbouncer {
+        if settings.pgbouncer && options.pooler != Pooler::Prepared {
             options.pooler = Pooler::Transaction;
         }
         Ok(Self {
@@ -249,9 +250,11 @@ impl Connector {
             schema: self.options.schema.clone(),
             statements: HashMap::new(),
             locals: None,
+            pooler_keeps_statements: self.options.pooler == Pooler::Prepared,
             driver: Task(tokio::spawn(io.map(|()| drop(end)))),
             read_only,
             opened: Instant::now(),
+            used_at: Instant::now(),
         };
         let mut settings = self.settings_for(usage);
         let first = sql::first_query(&settings, usage.is_relaying());
@@ -267,11 +270,11 @@ impl Connector {
         session.version = cell(&answer, 0, 0).parse().unwrap_or(0);
         settings.extend(sql::newer_timeouts(session.version));
         if self.is_shared(&session.client, cell(&answer, 0, 6)).await {
-            session.locals = Some(sql::set("SET LOCAL", &settings));
+            session.locals = Some(sql::set_local(&settings));
         } else {
             session
                 .client
-                .batch_execute(&sql::session(&settings))
+                .batch_execute(&sql::new_session(&settings))
                 .await
                 .map_err(Failure::Driver)?;
         }
@@ -295,7 +298,7 @@ impl Connector {
         }
         settings.extend(sql::newer_timeouts(session.version));
         match &mut session.locals {
-            Some(locals) => *locals = sql::set("SET LOCAL", &settings),
+            Some(locals) => *locals = sql::set_local(&settings),
             None => {
                 let replace = format!("{}; {}", sql::RESET_ALL, sql::session(&settings));
                 session.client.batch_execute(&replace).await.map_err(failed)?;
@@ -352,7 +355,7 @@ impl Connector {
     /// not visible to a client, so it counts as a transaction pooler unless configured otherwise.
     async fn is_shared(&self, client: &Client, backend_pid: &str) -> bool {
         match self.options.pooler {
-            Pooler::Transaction => true,
+            Pooler::Transaction | Pooler::Prepared => true,
             Pooler::Session => false,
             Pooler::None => {
                 let announced = announced_pid(&self.settings, client).await;
@@ -517,9 +520,12 @@ pub(super) struct Session {
     statements: HashMap<(Use, &'static str), Prepared>,
     /// The `SET LOCAL` commands that every transaction needs behind a pooler.
     locals: Option<String>,
+    pooler_keeps_statements: bool,
     driver: Task,
     read_only: Arc<AtomicBool>,
     opened: Instant,
+    /// When its last call ended.
+    pub(super) used_at: Instant,
 }
 
 impl Pooled for Session {
@@ -552,8 +558,14 @@ impl Session {
         self.locals.as_deref()
     }
 
-    /// Returns the statement for a template written for `sendoff`, preparing it on first use except
-    /// behind a pooler. Parameter types come from its casts, so none are inferred.
+    /// A pooler shares one plan among all who prepare the same text. So only the purposes with the relay's planner
+    /// settings prepare statements there.
+    fn prepares_statements(&self) -> bool {
+        self.locals.is_none() || (self.pooler_keeps_statements && self.usage.is_relaying())
+    }
+
+    /// Returns the statement for a template written for `sendoff`, preparing it on first use if the
+    /// connection allows that. Parameter types come from its casts, so none are inferred.
     pub(super) async fn statement(
         &mut self,
         template: &'static str,
@@ -562,12 +574,35 @@ impl Session {
             return Ok(statement.clone());
         }
         let whole = Whole::new(self.schema.sql(template));
-        let prepared = match self.locals {
-            Some(_) => Prepared::Whole(whole),
-            None => Prepared::Named(self.client.prepare_typed(&whole.text, &whole.types).await?),
+        let prepared = if self.prepares_statements() {
+            Prepared::Named(self.prepare(&whole).await?)
+        } else {
+            Prepared::Whole(whole)
         };
         self.statements.insert((self.usage, template), prepared.clone());
         Ok(prepared)
+    }
+
+    /// Preparing locks the statement's tables. Behind a pooler, only a transaction has our timeouts. Without
+    /// them, each call that gave up on a locked table would leave a server connection waiting.
+    async fn prepare(
+        &self,
+        whole: &Whole,
+    ) -> std::result::Result<Statement, tokio_postgres::Error> {
+        let prepare = self.client.prepare_typed(&whole.text, &whole.types);
+        let Some(locals) = &self.locals else { return prepare.await };
+
+        if cell(&self.client.simple_query(sql::IS_IN_TRANSACTION).await?, 0, 0) == "t" {
+            return prepare.await;
+        }
+
+        // The three are pipelined in this order.
+        let begin = format!("{}; {locals}", sql::BEGIN_COMMITTED);
+        let begin = self.client.batch_execute(&begin);
+        let (begun, prepared, ended) =
+            join3(begin, prepare, self.client.batch_execute(sql::COMMIT)).await;
+
+        begun.and(prepared).and_then(|prepared| ended.map(|()| prepared))
     }
 }
 

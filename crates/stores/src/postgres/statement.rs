@@ -1,7 +1,7 @@
 //! Named prepared statements, and unnamed ones that send their text on every run.
 //!
-//! Behind a pooler in transaction mode, a name prepared on one server connection is unknown on the
-//! next, so statements are unnamed there. Parameter types are read from casts (`$1::bigint[]`), and
+//! Behind a pooler in transaction mode, a name prepared on one server connection may be unknown on the
+//! next, so statements are then unnamed. Parameter types are read from casts (`$1::bigint[]`), and
 //! a statement with an uncast parameter cannot run.
 
 use std::borrow::Cow;

@@ -2,12 +2,13 @@
 
 use std::collections::HashSet;
 use std::fmt;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use sendoff_core::Result;
 use sendoff_core::barrier::KeySource;
 
-use super::lease::{KeyCursor, OldSnapshot};
+use super::lease::KeyCursor;
 use super::listen::Listener;
 use super::options::PostgresOptions;
 use super::pool::Pool;
@@ -52,7 +53,8 @@ pub struct PostgresStore {
     pub(super) steps: Pool,
     pub(super) listener: Arc<Listener>,
     pub(super) cursor: Mutex<KeyCursor>,
-    pub(super) old_snapshot: OldSnapshot,
+    /// An idle poll since the last lease call found no held row, so the next call need not search for orphaned ones.
+    pub(super) has_no_holds: AtomicBool,
     pub(super) barriers: Watchdog,
     pub(super) fetch_state: fetch::FetchState,
     pub(super) retention: settle::RetentionCache,
@@ -91,7 +93,7 @@ impl PostgresStore {
             snapshots: Pool::separate(&connector, Use::Admin, SNAPSHOTS_MAX),
             steps: Pool::separate(&connector, Use::Relay, COMMITS_MAX),
             cursor: Mutex::default(),
-            old_snapshot: OldSnapshot::default(),
+            has_no_holds: AtomicBool::new(false),
             barriers: Watchdog::default(),
             fetch_state: fetch::FetchState::default(),
             retention: settle::RetentionCache::default(),

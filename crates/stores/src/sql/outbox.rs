@@ -6,8 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use sendoff_core::message::{Headers, StoredMessage};
 use sendoff_core::store::{Content, Place};
-use sendoff_core::time::{Timestamp, whole_micros};
+use sendoff_core::time::Timestamp;
 use sendoff_core::{Error, ErrorKind, Message, Result};
+
+use super::time::micros;
 
 /// A message's columns, as any program may have written them.
 pub(crate) struct RawMessage<'a> {
@@ -77,11 +79,6 @@ impl Flags {
 /// The time from `since` to `now`, or zero if that is negative.
 pub(crate) fn age(now: i64, since: i64) -> Duration {
     Duration::from_micros(u64::try_from(now.saturating_sub(since)).unwrap_or(0))
-}
-
-/// A duration in microseconds, saturating.
-pub(crate) fn micros(time: Duration) -> i64 {
-    i64::try_from(whole_micros(time)).unwrap_or(i64::MAX)
 }
 
 /// Adds a duration to a time in microseconds, saturating.

@@ -4,8 +4,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use rusqlite::Connection;
 use sendoff_core::Result;
 
+use super::error::Failure;
 use super::value;
 use super::worker::{Worker, Written};
 use crate::sql::delivery::{Database, Param, Purpose, READING, Statement, WRITING};
@@ -61,11 +63,20 @@ impl Database for Threads {
         read.await
     }
 
-    async fn write(&self, _: Purpose, statements: Vec<Statement>) -> Result<Vec<u64>> {
-        let write = self.writes.write(WRITING, move |tx| {
-            let counts = statements.iter().map(|one| value::execute(tx, &one.text, values(one)));
-            Ok(Written::Applied(counts.collect::<Result<_, _>>()?))
-        });
-        write.await
+    async fn write(&self, purpose: Purpose, statements: Vec<Statement>) -> Result<Vec<u64>> {
+        let execute = move |tx: &Connection| execute_all(tx, &statements);
+
+        if purpose == Purpose::Lease {
+            self.writes.renew(WRITING, move |session| session.write(execute)).await
+        } else {
+            self.writes.write(WRITING, move |tx| execute(tx).map(Written::Applied)).await
+        }
     }
+}
+
+/// Returns how many rows each statement changed.
+fn execute_all(tx: &Connection, statements: &[Statement]) -> Result<Vec<u64>, Failure> {
+    let execute =
+        |statement: &Statement| Ok(value::execute(tx, &statement.text, values(statement))?);
+    statements.iter().map(execute).collect()
 }

@@ -55,7 +55,7 @@ impl OutboxStore for SqliteStore {
         let request = request.clone();
         let cursor = Arc::clone(&self.held_cursor);
         self.writes
-            .run("leasing the lane", move |session| lease::lease(session, &request, &cursor))
+            .renew("leasing the lane", move |session| lease::lease(session, &request, &cursor))
             .await
     }
 

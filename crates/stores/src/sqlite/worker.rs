@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::error::{Failure, is_busy, is_fatal};
 use super::file::{DatabaseFile, Role};
+use super::options::Synchronous;
 use super::statistics::Statistics;
 use super::thread::Thread;
 use super::{schema, sql};
@@ -59,6 +60,7 @@ impl Worker {
             file: Arc::clone(file),
             role,
             open: None,
+            synchronous: file.options.synchronous,
             statistics: Statistics::default(),
         };
         let inline = file.simulation.map(|_| Box::new(Mutex::new(new_state())));
@@ -90,13 +92,36 @@ impl Worker {
         T: Send + 'static,
         J: FnOnce(&Session<'_>) -> Result<T, Failure> + Send + 'static,
     {
+        self.run_with(self.file.options.synchronous, operation, job).await
+    }
+
+    /// Like [`Self::run`], but a commit does not wait for the disk. A power failure ends every
+    /// process that holds a lease, so it may as well undo a renewal.
+    pub(super) async fn renew<T, J>(&self, operation: &'static str, job: J) -> Result<T>
+    where
+        T: Send + 'static,
+        J: FnOnce(&Session<'_>) -> Result<T, Failure> + Send + 'static,
+    {
+        self.run_with(Synchronous::Normal, operation, job).await
+    }
+
+    async fn run_with<T, J>(
+        &self,
+        synchronous: Synchronous,
+        operation: &'static str,
+        job: J,
+    ) -> Result<T>
+    where
+        T: Send + 'static,
+        J: FnOnce(&Session<'_>) -> Result<T, Failure> + Send + 'static,
+    {
         let (reply, answer) = oneshot::channel();
         let job: SingleJob = Box::new(move |state| {
             if reply.is_closed() {
                 return;
             }
             // The caller may have been cancelled meanwhile.
-            let _ = reply.send(state.run(operation, job));
+            let _ = reply.send(state.run_with(synchronous, operation, job));
         });
         self.ask(operation, Job::Single(job), answer).await
     }
@@ -149,6 +174,8 @@ struct WorkerState {
     file: Arc<DatabaseFile>,
     role: Role,
     open: Option<(Connection, FileId)>,
+    /// The open connection's present setting.
+    synchronous: Synchronous,
     statistics: Statistics,
 }
 
@@ -158,8 +185,16 @@ impl WorkerState {
         operation: &'static str,
         job: impl FnOnce(&Session<'_>) -> Result<T, Failure>,
     ) -> Result<T> {
-        let done =
-            self.connection().and_then(|(connection, file)| job(&Session { connection, file }));
+        self.run_with(self.file.options.synchronous, operation, job)
+    }
+
+    fn run_with<T>(
+        &mut self,
+        synchronous: Synchronous,
+        operation: &'static str,
+        job: impl FnOnce(&Session<'_>) -> Result<T, Failure>,
+    ) -> Result<T> {
+        let done = self.session(synchronous).and_then(|session| job(&session));
         if let Err(Failure::Driver(error)) = &done
             && is_fatal(error)
         {
@@ -170,7 +205,7 @@ impl WorkerState {
 
     /// Returns the connection, reopening it if the file was replaced. SQLite would otherwise keep
     /// using the deleted file, and its commits would be lost.
-    fn connection(&mut self) -> Result<(&Connection, &DatabaseFile), Failure> {
+    fn session(&mut self, synchronous: Synchronous) -> Result<Session<'_>, Failure> {
         if let Some((_, opened)) = &self.open {
             match self.file.identity() {
                 Ok(now) if now == *opened => {}
@@ -185,11 +220,17 @@ impl WorkerState {
             Some(open) => open,
             None => {
                 self.statistics = Statistics::default();
+                self.synchronous = self.file.options.synchronous;
                 self.file.connect(self.role)?
             }
         };
         self.statistics.ignore(&open.0, self.file.options.busy_timeout)?;
-        Ok((&self.open.insert(open).0, &self.file))
+
+        if self.synchronous != synchronous {
+            open.0.pragma_update(None, "synchronous", synchronous.as_sql())?;
+            self.synchronous = synchronous;
+        }
+        Ok(Session { connection: &self.open.insert(open).0, file: &self.file })
     }
 
     /// Truncates the WAL if the file is idle. SQLite also does when its last connection closes.

@@ -5,7 +5,7 @@
 use std::io;
 
 use async_trait::async_trait;
-use sendoff_conformance::servers::{filled_database, pooled};
+use sendoff_conformance::servers::{PgBouncer, filled_database, pooled};
 use sendoff_core::store::OutboxAdmin;
 use sendoff_stores::postgres::{Pooler, PostgresOptions, PostgresStore, SchemaName};
 use tokio::runtime::Handle;
@@ -60,9 +60,11 @@ impl Environment for Pooled {
     const SCHEMA: &'static str = "Übel \"x\"";
 
     fn options() -> PostgresOptions {
+        let keeps_statements = PgBouncer::keeps_statements().expect("PgBouncer is installed");
+
         PostgresOptions {
             schema: Self::schema(),
-            pooler: Pooler::Transaction,
+            pooler: if keeps_statements { Pooler::Prepared } else { Pooler::Transaction },
             ..PostgresOptions::default()
         }
     }

@@ -4,7 +4,7 @@
 
 use sendoff_conformance::servers::{Postgres, PostgresConfig};
 
-use super::fixture::{Shop, ids};
+use super::fixture::{Shop, ids, message};
 use super::writes::durable_writes;
 
 fn start_postgres(settings: &[(&str, &str)]) -> Postgres {
@@ -79,5 +79,32 @@ async fn every_durable_write_is_synced_on_sqlite() {
         let unsynced = session.count(&format!("levels WHERE level < {FULL}")).await;
         assert_eq!(unsynced, 0, "{name} was not synced");
         session.run("DELETE FROM levels").await;
+    }
+}
+
+/// An idle worker renews its leases all day, and a power failure ends them anyway.
+#[tokio::test]
+async fn leases_are_not_synced_on_sqlite_but_the_writes_between_them_are() {
+    const NORMAL: u8 = 1;
+    const FULL: u8 = 2;
+    let levels = [("relay", NORMAL), ("outbox_worker", NORMAL), ("outbox_delivery", FULL)];
+    let shop = Shop::sqlite().await;
+
+    let mut session = shop.session().await;
+    session.run("CREATE TABLE levels (name TEXT, level INTEGER)").await;
+    for (table, _) in levels {
+        let trigger = format!(
+            "CREATE TRIGGER record_{table} AFTER INSERT ON sendoff_{table}
+             BEGIN INSERT INTO levels SELECT '{table}', synchronous FROM pragma_synchronous; END"
+        );
+        session.run(&trigger).await;
+    }
+
+    shop.retain(&[message("shop", "1")]).await;
+
+    for (table, level) in levels {
+        let writes = format!("levels WHERE name = '{table}'");
+        assert!(session.count(&writes).await > 0, "{table} was not written");
+        assert_eq!(session.count(&format!("{writes} AND level <> {level}")).await, 0, "{table}");
     }
 }

@@ -17,6 +17,7 @@ mod inbox;
 mod locks;
 mod migration;
 mod relay;
+mod renewals;
 mod sends;
 mod server;
 mod set_back;

@@ -20,7 +20,7 @@ pub(super) const PUBLISHED: Outcome = Outcome::Published { releases: false };
 pub(super) struct TestRelay {
     pub(super) store: Store,
     pub(super) id: RelayId,
-    lanes: Vec<LaneLease>,
+    pub(super) lanes: Vec<LaneLease>,
 }
 
 impl TestRelay {

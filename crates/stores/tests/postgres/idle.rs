@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use sendoff_core::store::{OutboxStore, PauseAdmin, PauseScope};
+use sendoff_stores::postgres::{Pooler, PostgresOptions, PostgresStore};
 
-use crate::postgres::fixture::{Owner, connect, migrated};
+use crate::postgres::fixture::{Owner, connect, eventually, migrated};
 
 #[tokio::test]
 async fn a_store_is_idle_only_without_ready_due_or_parked_rows_and_pauses() {
@@ -35,4 +36,27 @@ async fn a_store_is_idle_only_without_ready_due_or_parked_rows_and_pauses() {
     assert!(store.is_idle(&lanes, hour).await.unwrap(), "the row is below the low watermark");
     store.pause(&PauseScope::Key("k".to_owned()), "").await.unwrap();
     assert!(!store.is_idle(&lanes, hour).await.unwrap());
+}
+
+/// The setting decides how a statement is prepared, so this needs no pooler.
+#[tokio::test]
+async fn a_poll_that_is_prepared_for_a_pooler_leaves_no_session_waiting_for_a_lock() {
+    const WAITING: &str = "SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'";
+
+    let (_, url) = migrated().await;
+    let locker = connect(&url).await;
+    let observer = connect(&url).await;
+    let options = PostgresOptions {
+        pooler: Pooler::Prepared,
+        answer_timeout: Duration::from_secs(2),
+        ..PostgresOptions::default()
+    };
+    let store = PostgresStore::new(&url, options).unwrap();
+
+    locker.batch_execute("BEGIN; LOCK TABLE sendoff.outbox").await.unwrap();
+    store.is_idle(&[], Duration::ZERO).await.unwrap_err();
+
+    let none_waits =
+        || async { observer.query(WAITING, &[]).await.unwrap().is_empty().then_some(()) };
+    eventually("the server has ended the wait", none_waits).await;
 }

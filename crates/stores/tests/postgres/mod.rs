@@ -46,7 +46,6 @@ mod known_failures;
 mod late_commits;
 mod notifications;
 mod old_relay;
-mod old_snapshot;
 mod open_senders;
 #[cfg(all(
     feature = "deadpool-postgres-0_14",
@@ -57,6 +56,7 @@ mod open_senders;
 mod pooler;
 mod quick_fetch;
 mod relay;
+mod renewals;
 mod retention;
 #[cfg(all(
     feature = "deadpool-postgres-0_14",

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use sendoff_conformance::servers::pooled;
+use sendoff_conformance::servers::{PgBouncer, pooled};
 use sendoff_core::ErrorKind;
 use sendoff_core::backend::Options;
 use sendoff_core::memory::MemoryPublisher;
@@ -105,6 +105,13 @@ async fn a_pooler_is_detected_unless_it_is_declared_to_be_in_session_mode() {
     }
     let options = PostgresOptions { pooler: Pooler::Session, ..PostgresOptions::default() };
     let store = PostgresStore::new(&url, options).unwrap();
+    if PgBouncer::keeps_statements().unwrap() {
+        for _ in 0..20 {
+            store.stats().await.unwrap();
+        }
+        return;
+    }
+
     let advice = eventually("a statement is not known again", || async {
         store.stats().await.err().map(|error| error.to_string())
     })

@@ -1,7 +1,9 @@
 //! The processes that share an outbox.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use super::Subscribers;
 use super::activity::Running;
 use super::intake_status::IntakeStatus;
 use crate::store::LiveRelay;
@@ -17,6 +19,12 @@ pub struct Peers {
     /// Whether a request to abort a message is pending. Asking here saves an idle worker a query.
     #[doc(hidden)]
     pub has_aborts: bool,
+    /// The subscribers, if the same query has read them.
+    #[doc(hidden)]
+    pub registry: Option<Subscribers>,
+    /// How long ago each pair of subscriber and topic in `registry` was last registered.
+    #[doc(hidden)]
+    pub registered_ago: BTreeMap<(String, String), Duration>,
     /// Each live worker's report for each of its subscribers with a broker.
     pub(crate) intakes: Vec<(String, IntakeStatus)>,
 }

@@ -8,7 +8,7 @@ use sendoff_core::store::{ActionPlan, ActionRequest, FailedAttempt, PublishFailu
 use super::pause::IS_PAUSED;
 use super::trigger::Keys;
 use super::{BY_SEQ, IS_OF_KEY, Literal, NEVER, NOW, admin, list};
-use crate::sql::outbox::micros;
+use crate::sql::time::micros;
 
 const IS_INTERNAL: &str = "LEFT(o.topic, 9) = '$sendoff.'";
 

@@ -16,10 +16,11 @@ fn status(names: &str, sent_at: &str) -> String {
         "{names}.id, {names}.source, {names}.seq, {names}.{sent_at}, o.lane, o.topic, o.`key`,
          o.size - COALESCE(LENGTH(o.headers), 0), o.due_at, o.due_at > {NOW}, o.retry_at,
          o.attempts, o.last_error, o.held, o.quarantined_at, IF(o.held, ({}), NULL),
-         (SELECT l.owner FROM sendoff_lane l WHERE l.lane = o.lane AND l.lease_until > {NOW}),
+         (SELECT l.owner FROM sendoff_lane l WHERE l.lane = o.lane AND {is_leased}),
          (SELECT {IS_PAUSED} FROM sendoff_blocker b WHERE b.seq = o.seq AND o.retry_at = {NEVER}),
          o.quarantine_reason",
-        blocker_of_outer("id")
+        blocker_of_outer("id"),
+        is_leased = super::lease::is_leased(),
     )
 }
 

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use super::fetch::read_twice;
+use super::lease::is_leased;
 use super::pause::PAUSES;
 use super::{BY_SEQ, NOW, list};
 
@@ -10,16 +11,9 @@ use super::{BY_SEQ, NOW, list};
 /// The shared lock keeps relays from leasing lanes during the claim.
 pub(in crate::mysql) fn open() -> String {
     format!(
-        "SELECT owner, lease_until > {NOW} FROM sendoff_lane ORDER BY lane LOCK IN SHARE MODE;
-         {PAUSES}; SELECT {NOW}"
-    )
-}
-
-/// Takes expired lanes from their owners, whose results are then fenced.
-pub(in crate::mysql) fn fence_expired() -> String {
-    format!(
-        "UPDATE sendoff_lane SET owner = NULL, epoch = epoch + 1
-          WHERE owner IS NOT NULL AND lease_until <= {NOW}"
+        "SELECT l.owner, {} FROM sendoff_lane l ORDER BY l.lane LOCK IN SHARE MODE;
+         {PAUSES}; SELECT {NOW}",
+        is_leased()
     )
 }
 

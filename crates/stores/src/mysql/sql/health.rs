@@ -82,10 +82,11 @@ pub(in crate::mysql) fn stats(limit: u32) -> String {
 /// microseconds since the last publish.
 pub(in crate::mysql) fn cluster() -> String {
     format!(
-        "SELECT ({PUBLISHED}), COUNT(*), SUM(owner IS NOT NULL AND lease_until > {NOW}),
+        "SELECT ({PUBLISHED}), COUNT(*), SUM(l.owner IS NOT NULL AND {}),
                 (SELECT COUNT(*) FROM sendoff_relay r WHERE r.lease_until > {NOW}),
                 EXISTS (SELECT 1 FROM sendoff_pause),
-                {NOW} - (SELECT MAX(published_at) FROM sendoff_progress) FROM sendoff_lane"
+                {NOW} - (SELECT MAX(published_at) FROM sendoff_progress) FROM sendoff_lane l",
+        super::lease::is_leased()
     )
 }
 

@@ -8,12 +8,38 @@ use super::{Literal, NOW, list};
 const LANES: &str = "SELECT lane, owner, epoch, lease_until, floor FROM sendoff_lane ORDER BY lane";
 
 /// Locks and returns the lanes, which serializes leases. Cuts each heartbeat to its own duration, in
-/// case the clock was set back. Then returns the time, and each relay's id and expiry.
+/// case the clock was set back. Then returns the time, and each relay's id, expiry and version.
 pub(in crate::mysql) fn lock() -> String {
     format!(
         "{LANES} FOR UPDATE;
          UPDATE sendoff_relay SET lease_until = {NOW} + lease_us WHERE lease_until > {NOW} + lease_us;
-         SELECT {NOW}; SELECT id, lease_until FROM sendoff_relay"
+         SELECT {NOW}; SELECT id, lease_until, version FROM sendoff_relay"
+    )
+}
+
+/// Whether the lane `l` is leased. Its expiry may have been written ahead, so the lease also ends with the owner's
+/// heartbeat. A relay that has left has no heartbeat.
+pub(super) fn is_leased() -> String {
+    format!(
+        "(l.lease_until > {NOW} AND NOT EXISTS (
+            SELECT 1 FROM sendoff_relay h WHERE h.id = l.owner AND h.lease_until <= {NOW}))"
+    )
+}
+
+/// The lanes whose owners' leases have ended.
+pub(in crate::mysql) fn expired() -> String {
+    format!("SELECT l.lane FROM sendoff_lane l WHERE l.owner IS NOT NULL AND NOT {}", is_leased())
+}
+
+/// Like [`expired`], once no renewal is running. A renewal may write only its heartbeat, but it locks every lane.
+pub(in crate::mysql) fn lock_expired() -> String {
+    format!("{LANES} FOR UPDATE; {}", expired())
+}
+
+pub(in crate::mysql) fn revoke(lanes: &[i64]) -> String {
+    format!(
+        "UPDATE sendoff_lane SET owner = NULL, epoch = epoch + 1 WHERE lane IN ({})",
+        list(lanes)
     )
 }
 

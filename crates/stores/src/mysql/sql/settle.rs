@@ -5,7 +5,7 @@ use std::time::Duration;
 use sendoff_core::store::{PublishResult, QuarantineReason};
 
 use super::{BY_SEQ, IS_OF_KEY, Literal, NEVER, NOW, join, list};
-use crate::sql::outbox::micros;
+use crate::sql::time::micros;
 
 /// Fails at once if one of the rows is locked. A lock wait cannot be shorter than a second.
 pub(in crate::mysql) fn lock_now(results: &[PublishResult]) -> String {

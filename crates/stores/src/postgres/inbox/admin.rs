@@ -10,7 +10,7 @@ use sendoff_core::inbox::{
 };
 use sendoff_core::message::{Headers, StoredMessage};
 use sendoff_core::store::{Which, clean_error};
-use sendoff_core::time::{Timestamp, whole_micros};
+use sendoff_core::time::Timestamp;
 use sendoff_core::{Message, Result};
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
@@ -19,6 +19,7 @@ use crate::postgres::admin::{count, time};
 use crate::postgres::sql;
 use crate::postgres::store::PostgresStore;
 use crate::postgres::wire::Json;
+use crate::sql::time::micros;
 
 impl PostgresStore {
     /// Runs one statement on the admin pool. Returns the number of changed rows.
@@ -50,9 +51,9 @@ impl InboxAdmin for PostgresStore {
 
     async fn set_inbox_retention(&self, keep_for: Duration) -> Result<()> {
         check_inbox_retention(keep_for)?;
-        let micros = i64::try_from(whole_micros(keep_for)).unwrap_or(i64::MAX);
+        let keep_for = micros(keep_for);
         let operation = "setting the inbox's retention";
-        self.changed(operation, sql::INBOX_RETENTION_WRITE, &[&micros]).await.map(drop)
+        self.changed(operation, sql::INBOX_RETENTION_WRITE, &[&keep_for]).await.map(drop)
     }
 
     async fn sweep_inbox(&self, rows_max: u32) -> Result<u64> {

@@ -5,16 +5,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use sendoff_core::Result;
 use sendoff_core::inbox::{Claim, ClaimAdmin, ConsumerName, check_claim};
-use sendoff_core::time::whole_micros;
 use tokio_postgres::types::ToSql;
 
 use crate::postgres::sql;
 use crate::postgres::store::PostgresStore;
-
-/// Converts a TTL to microseconds.
-pub(super) fn micros(ttl: Duration) -> i64 {
-    i64::try_from(whole_micros(ttl)).unwrap_or(i64::MAX)
-}
+use crate::sql::time::micros;
 
 #[async_trait]
 impl ClaimAdmin for PostgresStore {

@@ -7,11 +7,11 @@ use sendoff_core::inbox::{ClaimingSet, SeenSet};
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Error, GenericClient};
 
-use super::claim::micros;
 use crate::seen::{self, TimedClaim};
 use crate::sql::seen::{
     ClaimsSql, POSTGRES_SECONDS, SeenSql, claims, create_with_lock, seen as noted,
 };
+use crate::sql::time::micros;
 
 /// The Go SDK's default table.
 const SEEN_TABLE: &str = "babelqueue_idempotency";

@@ -3,9 +3,10 @@
 use crate::sql::browse::Index;
 
 /// A LIMIT bounds the work only of an ordered index scan, whatever the statistics say.
-pub(in crate::postgres) const BY_INDEX: &str = "SET LOCAL jit = off; SET LOCAL enable_seqscan = off; \
-     SET LOCAL enable_bitmapscan = off; SET LOCAL enable_sort = off; \
-     SET LOCAL max_parallel_workers_per_gather = 0; SET LOCAL plan_cache_mode = force_generic_plan";
+pub(in crate::postgres) const BY_INDEX: &str = "SELECT set_config('jit', 'off', true), \
+     set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), \
+     set_config('enable_sort', 'off', true), set_config('max_parallel_workers_per_gather', '0', true), \
+     set_config('plan_cache_mode', 'force_generic_plan', true)";
 
 /// A [`crate::sql::browse::Scan`] of the rows that `$rows` selects and orders, for `$lanes` lanes.
 /// `$position` is a row's number and name. The cursor `c` is $1 to $4, the limit $5, and the

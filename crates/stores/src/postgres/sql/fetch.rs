@@ -45,6 +45,19 @@ macro_rules! any_unassigned {
     };
 }
 
+/// The first lane that has a waiting row. Earlier lanes need no search, and most outboxes have no such row at all.
+///
+/// Under an old snapshot this reads the dead entries of those lanes, so a statement should run it only once.
+macro_rules! first_waiting_lane {
+    () => {
+        concat!(
+            "(SELECT o.lane FROM sendoff.outbox o WHERE ",
+            is_waiting!("o"),
+            " ORDER BY o.lane, coalesce(o.retry_at, o.due_at) LIMIT 1)"
+        )
+    };
+}
+
 /// Yields 0 if there is a subscriber.
 macro_rules! any_subscriber {
     () => {
@@ -157,8 +170,12 @@ macro_rules! header_and_columns {
 }
 
 /// Microseconds until the next waiting row in lanes $1 is due, ignoring those in `$known`.
+/// `$filter` is a condition on the lanes `l`.
 macro_rules! next_due {
     ($known:literal) => {
+        next_due!($known, "true")
+    };
+    ($known:literal, $filter:literal) => {
         concat!(
             "(extract(epoch FROM (SELECT min(t.at) \
                FROM unnest($1::smallint[]) AS l (lane) \
@@ -170,8 +187,9 @@ macro_rules! next_due {
             " AND o.seq NOT IN (SELECT k FROM unnest(",
             $known,
             "::bigint[]) AS k) \
-                 ORDER BY coalesce(o.retry_at, o.due_at), o.seq LIMIT 1) AS t) - now()) \
-             * 1000000)::bigint"
+                 ORDER BY coalesce(o.retry_at, o.due_at), o.seq LIMIT 1) AS t WHERE ",
+            $filter,
+            ") - now()) * 1000000)::bigint"
         )
     };
 }
@@ -203,10 +221,15 @@ pub(in crate::postgres) const FETCH_READY_SMALL: &str = concat!(
     ") AS r",
 );
 
-/// One row if a relay has work, otherwise none. $1 lanes, $2 their positions, $3 how many
-/// microseconds ahead a waiting row counts. Each ORDER BY selects the matching partial index. With
-/// an equality on the lane, the planner may scan the primary key for ready rows instead.
+/// Whether a relay has work, and whether any row is held. $1 lanes, $2 their positions, $3 how many
+/// microseconds ahead a waiting row counts, $4 whether to look for held rows.
+///
+/// Each ORDER BY selects the matching partial index. With an equality on the lane, the planner may
+/// scan the primary key for ready rows instead.
+///
+/// The lanes are searched one by one only if the outbox has a new row, or a waiting one.
 pub(in crate::postgres) const ANY_WORK: &str = concat!(
+    "SELECT EXISTS (",
     any_unassigned!(),
     " UNION ALL SELECT 1 FROM sendoff.pause \
      UNION ALL SELECT 1 FROM sendoff.action_request r WHERE r.expires_at > now() \
@@ -215,15 +238,22 @@ pub(in crate::postgres) const ANY_WORK: &str = concat!(
      UNION ALL (SELECT 1 FROM sendoff.outbox o WHERE o.parked IS NOT NULL ORDER BY o.parked LIMIT 1) \
      UNION ALL SELECT 1 FROM unnest($1::smallint[], $2::bigint[]) AS l (lane, after) \
       CROSS JOIN LATERAL ( \
-        (SELECT 1 FROM sendoff.outbox o \
-          WHERE (o.lane, o.seq) > (l.lane, l.after) AND o.lane <= l.lane AND ",
+        SELECT 1 FROM sendoff.outbox o \
+         WHERE (o.lane, o.seq) > (l.lane, l.after) AND o.lane <= l.lane AND ",
     is_ready!("o"),
-    " ORDER BY o.lane, o.seq LIMIT 1) \
-        UNION ALL (SELECT 1 FROM sendoff.outbox o WHERE o.lane = l.lane \
-            AND coalesce(o.retry_at, o.due_at) <= now() + $3::bigint * interval '1 microsecond' AND ",
+    " ORDER BY o.lane, o.seq LIMIT 1) AS w \
+      WHERE (SELECT true FROM sendoff.outbox o WHERE o.seq > (SELECT min(after) FROM unnest($2) AS after) \
+              ORDER BY o.seq LIMIT 1) \
+     UNION ALL SELECT 1 FROM unnest($1) AS l (lane) \
+      CROSS JOIN LATERAL ( \
+        SELECT 1 FROM sendoff.outbox o WHERE o.lane = l.lane \
+           AND coalesce(o.retry_at, o.due_at) <= now() + $3::bigint * interval '1 microsecond' AND ",
     is_waiting!("o"),
-    " ORDER BY coalesce(o.retry_at, o.due_at) LIMIT 1)) AS w \
-     LIMIT 1",
+    " ORDER BY coalesce(o.retry_at, o.due_at) LIMIT 1) AS w \
+      WHERE l.lane >= ",
+    first_waiting_lane!(),
+    "), \
+     $4::boolean AND (SELECT true FROM sendoff.outbox o WHERE o.held ORDER BY o.lane, o.key LIMIT 1) IS NOT NULL",
 );
 
 /// Whether a quick fetch returns the content of row `o`.
@@ -293,7 +323,9 @@ pub(in crate::postgres) const FETCH_READY: &str = concat!(
 /// The header has the number of rows omitted (`seq`) and the microseconds until the next row is due
 /// (`mark`).
 pub(in crate::postgres) const FETCH_WAITING: &str = concat!(
-    "WITH found AS MATERIALIZED ( \
+    "WITH first_waiting AS MATERIALIZED ",
+    first_waiting_lane!(),
+    ", found AS MATERIALIZED ( \
         SELECT f.seq, f.at, f.n \
           FROM unnest($1::smallint[]) AS l (lane) \
          CROSS JOIN LATERAL ( \
@@ -304,6 +336,7 @@ pub(in crate::postgres) const FETCH_WAITING: &str = concat!(
     is_waiting!("o"),
     " AND o.seq NOT IN (SELECT k FROM unnest($2::bigint[]) AS k) \
                  ORDER BY coalesce(o.retry_at, o.due_at), o.seq LIMIT $4::bigint + 1) AS d) AS f \
+         WHERE l.lane >= (SELECT lane FROM first_waiting) \
      ), chosen AS MATERIALIZED ( \
         SELECT f.seq, f.at FROM found f \
          WHERE ((f.at, f.seq) < (SELECT m.at, m.seq FROM found m WHERE m.n > $4::bigint \
@@ -311,7 +344,7 @@ pub(in crate::postgres) const FETCH_WAITING: &str = concat!(
          ORDER BY f.at, f.seq LIMIT $3::bigint \
      ) \
      SELECT (-1)::smallint, (SELECT count(*) FROM found) - (SELECT count(*) FROM chosen), ",
-    next_due!("$2"),
+    next_due!("$2", "l.lane >= (SELECT lane FROM first_waiting)"),
     ", ",
     header_nulls!("false"),
     " UNION ALL SELECT ",

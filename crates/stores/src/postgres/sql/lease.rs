@@ -3,7 +3,7 @@
 use crate::postgres::schema_name::SchemaName;
 
 /// The advisory lock key for leases in the schema `sendoff`.
-pub(super) const LEASE_LOCK: i64 = 7_236_834_120_711_234_150;
+pub(in crate::postgres) const LEASE_LOCK: i64 = 7_236_834_120_711_234_150;
 
 /// Serializes lease calls, so that each sees the others' results and they cannot deadlock on lanes.
 pub(in crate::postgres) fn lease_lock(schema: &SchemaName) -> String {
@@ -53,7 +53,8 @@ pub(in crate::postgres) const SHORTEN_LEASES: &str = "WITH heartbeats AS ( \
 /// Records a heartbeat, then renews, releases and acquires lanes. $1 relay, $2 lease duration in
 /// microseconds, $3 to $5 lanes, epochs and low watermarks to renew, $6 to $8 those to release, $9
 /// whether to acquire, $10 whether to leave, $11 host, $12 boot id, $13 pid, $14 version, $15
-/// target, $16 whether to acquire all lanes or none, $17 how far ahead to write, in microseconds.
+/// target, $16 whether to acquire all lanes or none, $17 how far ahead to write, in microseconds,
+/// $18 how far a low watermark may move before it is written.
 /// The first row has the numbers of lanes and live relays. The others are the lanes that the relay
 /// now holds.
 ///
@@ -101,7 +102,7 @@ pub(in crate::postgres) const LEASE: &str = concat!(
         SELECT m.lane, m.epoch, coalesce(k.floor, m.floor) AS floor, \
                k.floor IS NOT NULL OR NOT $10 AS renews, \
                t.ahead > interval '0' AND m.lease_until BETWEEN t.until AND t.until + t.ahead \
-                 AND coalesce(k.floor, m.floor) - m.floor BETWEEN 0 AND 10000 AS suffices \
+                 AND coalesce(k.floor, m.floor) - m.floor BETWEEN 0 AND $18::bigint AS suffices \
           FROM term t, mine m \
           LEFT JOIN unnest($3::smallint[], $4::bigint[], $5::bigint[]) AS k (lane, epoch, floor) \
          USING (lane, epoch) \
@@ -141,13 +142,38 @@ pub(in crate::postgres) const LEASE: &str = concat!(
      UNION ALL SELECT lane, epoch, floor FROM taken"
 );
 
-/// Whether a snapshot or transaction, here or on a standby, has been open since before the last
-/// heartbeat of relay $1. The server then keeps every row version that renewals leave behind.
-pub(in crate::postgres) const HAS_OLD_SNAPSHOT: &str = "SELECT 1 FROM sendoff.relay r \
-     WHERE r.id = $1::text AND age(r.xmin) <= greatest( \
-        (SELECT max(age(a.backend_xmin)) FROM pg_catalog.pg_stat_activity a \
-          WHERE a.usesysid IS NOT NULL AND (a.datname IS NULL OR a.datname = current_database())), \
-        (SELECT max(age(s.xmin)) FROM pg_catalog.pg_replication_slots s))";
+/// Renews only the heartbeat, if [`LEASE`] would change nothing else. $1 to $5 are as there. $6 is the
+/// lease lock, $7 the version, $8 the target, $9 whether the relay wants all lanes, and $10 how far a low watermark
+/// may have moved. Returns the numbers of lanes and live relays, or no row if [`LEASE`] must run.
+///
+/// The snapshot is older than the lock. But nobody takes a lane without that lock, or before its owner's
+/// heartbeat has ended. So the lanes are unchanged if the heartbeat still runs once the lock is held.
+pub(in crate::postgres) const RENEW_HEARTBEAT: &str = concat!(
+    "WITH others AS MATERIALIZED ( \
+        SELECT count(*) AS relays, \
+               bool_or(version IS DISTINCT FROM $7::text \
+                       OR lease_until > clock_timestamp() + lease_us * interval '1 microsecond') AS need_lease \
+          FROM sendoff.relay WHERE lease_until > now() AND id <> $1::text \
+     ), lanes AS MATERIALIZED ( \
+        SELECT count(*) AS total, \
+               count(*) FILTER (WHERE l.owner = $1) AS owned, \
+               count(*) FILTER (WHERE l.owner = $1 \
+                   AND l.lease_until >= now() + $2::bigint * interval '1 microsecond' \
+                   AND l.epoch = ($4::bigint[])[array_position($3::smallint[], l.lane)] \
+                   AND ($5::bigint[])[array_position($3, l.lane)] - l.floor BETWEEN 0 AND $10::bigint) AS current, \
+               count(*) FILTER (WHERE l.owner <> ALL (ARRAY(SELECT r.id FROM sendoff.relay r)) OR l.owner IS NULL OR NOT ",
+    is_leased!(),
+    ") AS unattended \
+          FROM sendoff.lane l \
+     ) \
+     UPDATE sendoff.relay r SET lease_until = now() + $2 * interval '1 microsecond' \
+       FROM others o, lanes l \
+      WHERE r.id = $1 AND r.lease_us = $2 AND r.target IS NOT DISTINCT FROM $8::text \
+        AND o.need_lease IS NOT TRUE AND l.unattended = 0 \
+        AND l.owned = cardinality($3) AND l.current = l.owned AND (l.owned = l.total OR NOT $9::boolean) \
+        AND r.lease_until > (SELECT CASE WHEN pg_try_advisory_xact_lock($6::bigint) THEN clock_timestamp() END) \
+     RETURNING l.total, o.relays + 1",
+);
 
 /// For each key in relay $1's lanes that has held rows but no blocker, makes the lowest held row
 /// due now. Checks up to $4 keys after lane $2 and key $3. Returns the number of keys checked and

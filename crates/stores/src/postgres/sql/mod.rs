@@ -327,8 +327,8 @@ pub(super) use insert::{INSERT_MANY_PLAIN, INSERT_PLAIN};
 #[cfg(feature = "sea-orm-2")]
 pub(super) use insert::{INSERT_ROWS_MAX, insert_rows};
 pub(super) use lease::{
-    HAS_OLD_SNAPSHOT, LEASE, RELEASE_ORPHANED_HOLDS, SHORTEN_LEASES, SWEEP_COUNTERS, SWEEP_KEYS,
-    SWEEP_RELAYS, end_frozen, lease_lock,
+    LEASE, LEASE_LOCK, RELEASE_ORPHANED_HOLDS, RENEW_HEARTBEAT, SHORTEN_LEASES, SWEEP_COUNTERS,
+    SWEEP_KEYS, SWEEP_RELAYS, end_frozen, lease_lock,
 };
 pub(super) use pause::{HAS_PAUSES, PAUSE, PAUSE_STATUSES, RESUME, RESUME_PARKED};
 pub(super) use retention::{
@@ -393,22 +393,35 @@ pub(super) const RESET_ALL: &str = "RESET ALL";
 pub(super) const BEGIN: &str = "BEGIN";
 pub(super) const COMMIT: &str = "COMMIT";
 pub(super) const ROLLBACK: &str = "ROLLBACK";
+/// The two times are equal only in a transaction's first command.
+pub(super) const IS_IN_TRANSACTION: &str =
+    "SELECT statement_timestamp() <> transaction_timestamp()";
 /// For pooled connections, whose default isolation level cannot be set.
 pub(super) const BEGIN_COMMITTED: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
 
 /// A connection's first query: [`SERVER`] and the backend's process id, then the schema version if
 /// requested. Its settings are local, since the connection may belong to a pooler.
 pub(super) fn first_query(settings: &[(&str, String)], with_schema: bool) -> String {
-    let (locals, schema) =
-        (set("SET LOCAL", settings), if with_schema { SCHEMA_VERSION } else { "" });
+    let (locals, schema) = (set_local(settings), if with_schema { SCHEMA_VERSION } else { "" });
     format!(
         "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; {locals}; {SERVER}, pg_backend_pid(); {schema}"
     )
 }
 
-/// Sets up a connection that no other client shares.
+/// Sets up a connection that no other client shares. That recurs whenever it changes its purpose, so it is one statement.
 pub(super) fn session(settings: &[(&str, String)]) -> String {
-    format!("{}; SET default_transaction_isolation = 'read committed'", set("SET", settings))
+    let isolation = [("default_transaction_isolation", "read committed".to_owned())];
+    let calls = settings
+        .iter()
+        .chain(&isolation)
+        .map(|(name, value)| format!("pg_catalog.set_config('{name}', '{value}', false)"));
+
+    format!("SELECT {}", Vec::from_iter(calls).join(", "))
+}
+
+/// Like [`session`], for a new connection. Its default may be serializable, in which a standby runs no query.
+pub(super) fn new_session(settings: &[(&str, String)]) -> String {
+    format!("SET TRANSACTION ISOLATION LEVEL READ COMMITTED; {}", session(settings))
 }
 
 /// Turns off the timeouts that only newer servers have. [`bounds`] limits our calls instead.
@@ -431,10 +444,10 @@ pub(super) const SERVER: &str = "SELECT current_setting('server_version_num'), \
 /// that other relays need.
 const RELAY_IDLE: Duration = Duration::from_secs(2);
 
-/// Renders settings with the command `how`: `SET` or `SET LOCAL`.
-pub(super) fn set(how: &str, settings: &[(&str, String)]) -> String {
+/// Applies settings to one transaction. Unlike a `SELECT`, this leaves a handler free to choose its isolation level.
+pub(super) fn set_local(settings: &[(&str, String)]) -> String {
     let settings: Vec<String> =
-        settings.iter().map(|(name, value)| format!("{how} {name} = {value}")).collect();
+        settings.iter().map(|(name, value)| format!("SET LOCAL {name} = {value}")).collect();
     settings.join("; ")
 }
 

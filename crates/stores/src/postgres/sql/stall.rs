@@ -11,8 +11,9 @@ pub(in crate::postgres) fn lock_timeout(wait: Duration) -> String {
 }
 
 /// A check's plans must not depend on statistics.
-pub(in crate::postgres) const STALL_SETTINGS: &str = "SET LOCAL statement_timeout = '15s'; \
-     SET LOCAL jit = off; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off";
+pub(in crate::postgres) const STALL_SETTINGS: &str = "SELECT set_config('statement_timeout', '15s', true), \
+     set_config('jit', 'off', true), set_config('enable_seqscan', 'off', true), \
+     set_config('enable_bitmapscan', 'off', true)";
 
 /// From the first due rows of each lane: the oldest age in microseconds, the transactions that may
 /// have locked them, and an error. Then the published count, whether any relay or pause exists, the

@@ -10,7 +10,6 @@ use sendoff_core::Result;
 use sendoff_core::step::{
     Assumed, BarrierAnswer, BarrierSnapshot, Conflict, Handled, ItemWrite, Step, StepEnd,
 };
-use sendoff_core::time::whole_micros;
 use tokio_postgres::Client;
 use tokio_postgres::types::{ToSql, Type};
 
@@ -20,6 +19,7 @@ use crate::postgres::pool::Pool;
 use crate::postgres::schema_name::SchemaName;
 use crate::postgres::statement::Prepared;
 use crate::postgres::{insert, sql};
+use crate::sql::time::micros;
 
 pub(super) const OPERATION: &str = "committing a step";
 
@@ -128,7 +128,6 @@ impl Commit<'_> {
                     keys.push(key);
                     values.push(item.value.as_str());
                     versions.push(item.version.as_str());
-                    let micros = |ttl| i64::try_from(whole_micros(ttl)).unwrap_or(i64::MAX);
                     ttls.push(ttl.map(micros));
                 }
                 ItemWrite::Delete { .. } => gone.push(key),

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff_core::step::{ItemAdmin, StepStore};
-use sendoff_core::time::whole_micros;
 use sendoff_core::{ErrorKind, Result};
 use tokio_postgres::Row;
 
 use crate::postgres::sql;
 use crate::postgres::store::PostgresStore;
+use crate::sql::time::micros;
 
 #[async_trait]
 impl ItemAdmin for PostgresStore {
@@ -26,7 +26,7 @@ impl ItemAdmin for PostgresStore {
         value: &str,
         ttl: Option<Duration>,
     ) -> Result<()> {
-        let ttl = ttl.map(|ttl| i64::try_from(whole_micros(ttl)).unwrap_or(i64::MAX));
+        let ttl = ttl.map(micros);
         let (keys, values, versions, ttls) =
             (vec![key.as_bytes()], vec![value], vec![""], vec![ttl]);
         self.settles

@@ -39,7 +39,7 @@ fn every_parameter_has_a_cast() {
         ("inbox_settle", sql::INBOX_SETTLE),
         ("retained", sql::RETAINED),
         ("last_seq", sql::LAST_SEQ),
-        ("has_old_snapshot", sql::HAS_OLD_SNAPSHOT),
+        ("renew_heartbeat", sql::RENEW_HEARTBEAT),
         ("lease", sql::LEASE),
         ("fetch_global", sql::FETCH_GLOBAL),
         ("fetch_ready", sql::FETCH_READY),

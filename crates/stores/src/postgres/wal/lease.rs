@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use sendoff_core::Result;
 use sendoff_core::store::{Ask, LaneLease, LeaseGrant, LeaseRequest, OutboxStore, RelayId};
-use sendoff_core::time::whole_micros;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -15,6 +14,7 @@ use super::session;
 use super::shared::Shared;
 use crate::postgres::lease::OPERATION;
 use crate::postgres::sql::wal as sql;
+use crate::sql::time::micros;
 
 /// How long a session may take over its last checkpoint. The relay allows five seconds for leaving.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -54,7 +54,7 @@ pub(super) async fn lease(
     }
     let acquires =
         request.ask == Ask::Share || (request.ask == Ask::All && !grant.lanes.is_empty());
-    let ttl = i64::try_from(whole_micros(request.ttl.mul_f64(LEASE_FRACTION))).unwrap_or(i64::MAX);
+    let ttl = micros(request.ttl.mul_f64(LEASE_FRACTION));
     let Some(leased) =
         outbox.leases.read(OPERATION, sql::LEASE, &[slot, &relay, &ttl, &acquires]).await?.pop()
     else {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sendoff_core::message::RESERVED_PREFIX;
 use sendoff_core::store::{Content, Outcome, PublishFailure, clean_error};
-use sendoff_core::time::whole_micros;
 use sendoff_core::{Limits, Message, Result};
 use serde_json::json;
 use tokio_postgres::types::ToSql;
@@ -16,6 +15,7 @@ use crate::postgres::history;
 use crate::postgres::pool::Checkout;
 use crate::postgres::sql::wal as sql;
 use crate::postgres::wire::{Json, Time};
+use crate::sql::time::micros;
 
 /// Limits of one batch.
 pub(super) const ROWS_MAX: usize = 2_000;
@@ -211,7 +211,7 @@ impl<'a> Columns<'a> {
         self.parked.push(parked);
         self.holds.push(holds);
         self.committed_at.push(*committed_at);
-        self.wait.push(wait.map(|wait| whole_micros(wait).try_into().unwrap_or(i64::MAX)));
+        self.wait.push(wait.map(micros));
     }
 
     fn parameters(&self) -> [&(dyn ToSql + Sync); 14] {

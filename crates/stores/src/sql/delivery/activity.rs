@@ -1,39 +1,50 @@
 //! The statements on subscribers' attempts by period.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sendoff_core::store::delivery::{Attempts, Period, Snapshot};
 
-use super::dialect::Sql;
+use super::dialect::{Dialect, Param, Sql, Statement};
 use super::read::{stored_number, text, time};
+use crate::sql::time::micros;
 use crate::sql::value::Fields;
 
 const SELECT: &str = "SELECT subscriber, start_at, handled, failed, busy_us, streak, failing_since FROM sendoff_outbox_activity";
 
-/// Adds a report to the current period of each length.
-pub(super) fn add(sql: &Sql, subscriber: &str, attempts: &Attempts) -> String {
-    let (name, now, old) = (sql.text(subscriber), sql.now(), "sendoff_outbox_activity");
-    let (handled, failed, busy) =
-        (sql.count(attempts.handled), sql.count(attempts.failed), sql.micros(attempts.busy));
-    let (new, changed) = match attempts.handled {
-        0 => (
-            format!("{failed}, {now}"),
-            format!(
-                "streak = {old}.streak + {failed}, failing_since = coalesce({old}.failing_since, {now})"
-            ),
-        ),
-        _ => ("0, NULL".to_owned(), "streak = 0, failing_since = NULL".to_owned()),
-    };
-    let rows = Period::LENGTHS.map(|length| {
-        format!(
-            "({0}, {now} - {now} % {0}, {name}, {handled}, {failed}, {busy}, {new})",
-            length.as_micros()
-        )
-    });
+/// Adds each subscriber's attempts to its current period of each length, in at most one statement.
+pub(super) fn add(dialect: Dialect, attempts: &BTreeMap<String, Attempts>) -> Vec<Statement> {
+    if attempts.is_empty() {
+        return Vec::new();
+    }
+    vec![dialect.statement(|sql| upsert(sql, attempts))]
+}
+
+/// Every worker writes the rows in the same order, so that two reports cannot deadlock.
+fn upsert(sql: &Sql, attempts: &BTreeMap<String, Attempts>) -> String {
+    let rows = Vec::from_iter(attempts.iter().flat_map(|(subscriber, attempts)| {
+        Period::LENGTHS.map(|length| (subscriber.as_str(), length, attempts))
+    }));
+    let count = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
+    let report = sql.table([
+        ("name", Param::texts(rows.iter().map(|(subscriber, ..)| *subscriber))),
+        ("period", Param::integers(rows.iter().map(|(_, length, _)| micros(*length)))),
+        ("new_handled", Param::integers(rows.iter().map(|(.., new)| count(new.handled)))),
+        ("new_failed", Param::integers(rows.iter().map(|(.., new)| count(new.failed)))),
+        ("new_busy_us", Param::integers(rows.iter().map(|(.., new)| micros(new.busy)))),
+    ]);
+
+    let now = sql.now();
+    let old = "sendoff_outbox_activity";
+    let new = if sql.dialect == Dialect::MySql { "v.new_" } else { "excluded." };
     format!(
-        "INSERT INTO {old} (length_us, start_at, subscriber, handled, failed, busy_us, streak, failing_since) VALUES {} {}
-         handled = {old}.handled + {handled}, failed = {old}.failed + {failed}, busy_us = {old}.busy_us + {busy}, {changed}",
-        rows.join(", "),
+        "INSERT INTO {old} (length_us, start_at, subscriber, handled, failed, busy_us, streak, failing_since)
+         SELECT v.period, {now} - {now} % v.period, v.name, v.new_handled, v.new_failed, v.new_busy_us,
+                CASE WHEN v.new_handled = 0 THEN v.new_failed ELSE 0 END, CASE WHEN v.new_handled = 0 THEN {now} END
+           FROM {report} WHERE true {}
+         handled = {old}.handled + {new}handled, failed = {old}.failed + {new}failed, busy_us = {old}.busy_us + {new}busy_us,
+         streak = CASE WHEN {new}handled = 0 THEN {old}.streak + {new}failed ELSE 0 END,
+         failing_since = CASE WHEN {new}handled = 0 THEN coalesce({old}.failing_since, {now}) END",
         sql.on_conflict("length_us, start_at, subscriber"),
     )
 }

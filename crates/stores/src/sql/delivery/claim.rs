@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use sendoff_core::Result;
 use sendoff_core::store::delivery::{Change, Exchange, Update, Want};
+use sendoff_core::time::Timestamp;
 
 use super::dialect::{Dialect, Param, Sql, Statement};
 use super::{floor, unsupported};
@@ -16,12 +17,83 @@ const IS_IDLE: &str = "coalesce(f.ready_at, f.claim, f.quarantined_at) IS NULL";
 /// Each want can claim one delivery that is larger than its share, until the exchange has claimed this much.
 const CLAIMED_BYTES_MAX: usize = 16 << 20;
 
-pub(super) fn want(dialect: Dialect, exchange: &Exchange, want: &Want) -> Result<Statement> {
+/// The statements for [`Exchange::wants`]. On PostgreSQL, one statement reads all their queues.
+pub(super) fn wants(dialect: Dialect, exchange: &Exchange) -> Result<Vec<Statement>> {
+    let queues = Vec::from_iter(exchange.wants.iter().filter_map(WantedQueue::of));
+    let is_combined = dialect == Dialect::Postgres && queues.len() > 1;
+
+    let mut statements = Vec::new();
+    for wanted in &exchange.wants {
+        if !(is_combined && matches!(wanted, Want::Ready { .. })) {
+            statements.push(want(dialect, exchange, wanted)?);
+        }
+    }
+
+    if is_combined {
+        statements.push(dialect.statement(|sql| ready_in_queues(sql, exchange, &queues)));
+    }
+    Ok(statements)
+}
+
+struct WantedQueue<'a> {
+    name: &'a str,
+    from: Timestamp,
+    rows_max: usize,
+}
+
+impl<'a> WantedQueue<'a> {
+    fn of(want: &'a Want) -> Option<Self> {
+        let Want::Ready { queue, from, rows_max } = want else { return None };
+        Some(Self { name: queue, from: *from, rows_max: *rows_max })
+    }
+}
+
+/// Claims what a statement for each queue would, with the same limits on bytes.
+fn ready_in_queues(sql: &Sql, exchange: &Exchange, queues: &[WantedQueue<'_>]) -> String {
+    let rows_max = |queue: &WantedQueue<'_>| i64::try_from(queue.rows_max).unwrap_or(i64::MAX);
+    let wanted = sql.table([
+        ("turn", Param::integers((0_i64..).take(queues.len()))),
+        ("name", Param::texts(queues.iter().map(|queue| queue.name))),
+        ("since", Param::integers(queues.iter().map(|queue| queue.from.as_microsecond()))),
+        ("rows_max", Param::integers(queues.iter().map(rows_max))),
+    ]);
+    let share = sql.count(exchange.bytes_max.max(1));
+
+    let candidates = format!(
+        "SELECT v.turn, f.seq, f.size, f.ready_at FROM {wanted} CROSS JOIN LATERAL (
+             SELECT seq, size, ready_at FROM {} WHERE queue = v.name AND ready_at >= v.since AND ready_at <= {}
+              ORDER BY ready_at, seq LIMIT v.rows_max {}) f",
+        sql.deliveries("f", "ready"),
+        sql.now(),
+        sql.skip_locked(),
+    );
+    let within_share = format!(
+        "SELECT * FROM (SELECT *, sum(size) OVER (PARTITION BY turn ORDER BY ready_at, seq) - size AS bytes
+           FROM ({candidates}) c) c WHERE bytes < {share}"
+    );
+    let seqs = format!(
+        "SELECT seq FROM (SELECT seq, size, sum(size) OVER (ORDER BY turn) - sum(size) OVER (PARTITION BY turn) AS earlier
+           FROM ({within_share}) c) c WHERE size < {share} OR earlier + {} < {CLAIMED_BYTES_MAX}",
+        claimed_bytes(sql, exchange),
+    );
+    claim(sql, exchange, &seqs)
+}
+
+fn claim(sql: &Sql, exchange: &Exchange, seqs: &str) -> String {
+    let claim = sql.integer(exchange.claim);
+    let worker = sql.text(exchange.worker.as_str());
+    let now = sql.now();
+
+    sql.update(
+        seqs,
+        &format!("claim = {claim}, worker = {worker}, claimed_at = {now}, ready_at = NULL"),
+    )
+}
+
+fn want(dialect: Dialect, exchange: &Exchange, want: &Want) -> Result<Statement> {
     // Claims the candidates in order, up to the size limit or the first candidate that `stops` the run.
     let statement = |candidates: &dyn Fn(&Sql) -> String| {
         dialect.statement(|sql| {
-            let claim = sql.integer(exchange.claim);
-            let worker = sql.text(exchange.worker.as_str());
             let share = sql.count(exchange.bytes_max.max(1));
 
             let has_room = has_room(sql, exchange);
@@ -31,8 +103,7 @@ pub(super) fn want(dialect: Dialect, exchange: &Exchange, want: &Want) -> Result
                   WHERE bytes < {share} AND stops = 0 AND (size < {share} OR {has_room})",
                 candidates(sql),
             );
-            let now = sql.now();
-            sql.update(&seqs, &format!("claim = {claim}, worker = {worker}, claimed_at = {now}, ready_at = NULL"))
+            claim(sql, exchange, &seqs)
         })
     };
     match want {
@@ -74,8 +145,12 @@ pub(super) fn want(dialect: Dialect, exchange: &Exchange, want: &Want) -> Result
 
 /// Whether the exchange's claims so far are below [`CLAIMED_BYTES_MAX`].
 fn has_room(sql: &Sql, exchange: &Exchange) -> String {
+    format!("{} < {CLAIMED_BYTES_MAX}", claimed_bytes(sql, exchange))
+}
+
+fn claimed_bytes(sql: &Sql, exchange: &Exchange) -> String {
     format!(
-        "(SELECT coalesce(sum(a.size), 0) FROM {} WHERE a.claim = {}) < {CLAIMED_BYTES_MAX}",
+        "(SELECT coalesce(sum(a.size), 0) FROM {} WHERE a.claim = {})",
         sql.deliveries("a", "claim"),
         sql.integer(exchange.claim),
     )

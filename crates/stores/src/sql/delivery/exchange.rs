@@ -104,9 +104,7 @@ impl Deliveries {
         claims.locked = locked.unwrap_or_default();
         claims.has_fanned_out = !fan_out.statements.is_empty();
         statements.append(&mut fan_out.statements);
-        for want in &exchange.wants {
-            statements.push(claim::want(dialect, exchange, want)?);
-        }
+        statements.extend(claim::wants(dialect, exchange)?);
 
         let purpose = if writer == Writer::Operator || claims.has_fanned_out {
             Purpose::Durable

@@ -43,10 +43,7 @@ impl IntakeStore for Deliveries {
     }
 
     async fn add_counts(&self, counts: &BTreeMap<String, Attempts>) -> Result<()> {
-        let additions = counts
-            .iter()
-            .map(|(name, counts)| self.dialect.statement(|sql| activity::add(sql, name, counts)));
-        self.write(Purpose::Chore, additions.collect()).await.map(drop)
+        self.write(Purpose::Chore, activity::add(self.dialect, counts)).await.map(drop)
     }
 
     async fn pending(&self, subscriber: &str, rows_max: u64) -> Result<(u64, u64)> {

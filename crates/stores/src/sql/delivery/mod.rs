@@ -19,6 +19,7 @@ mod location;
 mod locked;
 mod member;
 mod overtaken;
+mod peers;
 mod queues;
 mod read;
 mod report;
@@ -161,6 +162,11 @@ impl Deliveries {
             .then(|| Arc::clone(self) as _)
     }
 
+    fn note_subscribers(&self, all: &Subscribers) {
+        self.has_subscribers.fetch_or(*all != Subscribers::default(), SeqCst);
+        self.has_checked.store(true, SeqCst);
+    }
+
     /// Renews the batches that have messages, and only then lets `sweep` delete the expired barriers.
     pub(crate) async fn sweep_barriers(
         &self,
@@ -212,8 +218,7 @@ fn unsupported() -> Error {
 impl DeliveryStore for Deliveries {
     async fn subscribers(&self) -> Result<Subscribers> {
         let all = read::to_subscribers(self.query_anywhere(read::subscribers).await?);
-        self.has_subscribers.fetch_or(all != Subscribers::default(), SeqCst);
-        self.has_checked.store(true, SeqCst);
+        self.note_subscribers(&all);
         Ok(all)
     }
 
@@ -245,7 +250,9 @@ impl DeliveryStore for Deliveries {
     }
 
     async fn peers(&self) -> Result<Peers> {
-        self.query(Purpose::Work, workers::peers).await.map(workers::to_peers)
+        let peers = peers::parse(self.query(Purpose::Work, peers::query).await?);
+        peers.registry.iter().for_each(|all| self.note_subscribers(all));
+        Ok(peers)
     }
 
     async fn message_status(&self, source: &str, id: &str) -> Result<HandlingStatus> {

@@ -24,6 +24,11 @@ impl ScheduleStore for Deliveries {
     }
 
     async fn change_schedule(&self, change: &ScheduleChange) -> Result<bool> {
+        // Every replica tries to make every tick. One that comes late must not take the writers' lock and flush.
+        if self.version_of(&change.row.name).await? != change.expected_version {
+            return Ok(false);
+        }
+
         let (dialect, row) = (self.dialect, &change.row);
         let replaced = change.tick.as_ref().and_then(|tick| tick.replaces.as_ref());
         let mut statements = Vec::new();
@@ -60,6 +65,16 @@ impl ScheduleStore for Deliveries {
     async fn remove_schedule(&self, name: &str) -> Result<()> {
         let delete = self.dialect.statement(|sql| format!("DELETE FROM {}", position(sql, name)));
         self.write(Purpose::Durable, vec![delete]).await.map(drop)
+    }
+}
+
+impl Deliveries {
+    /// 0 if the schedule does not exist.
+    async fn version_of(&self, schedule: &str) -> Result<i64> {
+        let query = |sql: &Sql| format!("SELECT version FROM {}", position(sql, schedule));
+        let mut rows = self.query(Purpose::Work, query).await?;
+
+        Ok(rows.first_mut().map_or(0, number))
     }
 }
 

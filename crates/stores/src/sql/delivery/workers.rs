@@ -4,14 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use sendoff_core::Result;
-use sendoff_core::store::LiveRelay;
-use sendoff_core::store::delivery::{Peers, Running, Subscribers, WorkerReport};
+use sendoff_core::store::delivery::{Running, Subscribers, WorkerReport};
 use serde::{Deserialize, Serialize};
 
 use super::dialect::{Dialect, Param, Sql, Statement};
 use super::read::{integer, text};
 use super::{Deliveries, Purpose, activity, locked};
-use crate::sql::value::Fields;
 
 const REWOUND_AT_ONCE: usize = 500;
 
@@ -173,11 +171,8 @@ impl Deliveries {
 
     /// All workers add to the same rows. A lock on one of those costs some statistics, but no worker its lease.
     pub(super) async fn add_attempts(&self, report: &WorkerReport) {
-        let add = report
-            .attempts
-            .iter()
-            .map(|(name, one)| self.dialect.statement(|sql| activity::add(sql, name, one)));
-        if let Err(error) = self.write(Purpose::Chore, add.collect()).await {
+        let add = activity::add(self.dialect, &report.attempts);
+        if let Err(error) = self.write(Purpose::Chore, add).await {
             tracing::warn!(%error, "failed to record the handlers' statistics");
         }
     }
@@ -209,41 +204,4 @@ fn make_due(sql: &Sql, seqs: Vec<i64>) -> String {
         needs_rewind(sql),
         now = sql.now(),
     )
-}
-
-/// Returns each live worker with its report, and each live relay with its target and version.
-pub(super) fn peers(sql: &Sql) -> String {
-    format!(
-        "SELECT 'worker', id, running, NULL FROM sendoff_outbox_worker WHERE abs({now} - seen_at) < lease_us
-         UNION ALL SELECT 'relay', id, target, version FROM sendoff_relay WHERE {} > {now}
-         UNION ALL SELECT 'abort', '', NULL, NULL FROM ({}) a",
-        sql.time("lease_until"),
-        super::aborts::first_pending(sql),
-        now = sql.now(),
-    )
-}
-
-pub(super) fn to_peers(rows: Vec<Fields>) -> Peers {
-    let (mut peers, mut relays) = (Peers::default(), Vec::new());
-    for mut row in rows {
-        let (kind, id) = (text(&mut row), text(&mut row));
-        if kind == "worker" {
-            let entries: BTreeMap<String, serde_json::Value> =
-                serde_json::from_str(&text(&mut row)).unwrap_or_default();
-
-            // An entry that this version cannot read still shows that the worker runs its subscriber.
-            let report = entries
-                .into_iter()
-                .map(|(name, entry)| (name, serde_json::from_value(entry).unwrap_or_default()));
-            peers.add_worker(id, report.collect());
-        } else if kind == "abort" {
-            peers.has_aborts = true;
-        } else {
-            let mut relay = LiveRelay::new(id, 0);
-            (relay.target, relay.version) = (row.lossy_text(), row.lossy_text());
-            relays.push(relay);
-        }
-    }
-    peers.relays = Some(relays);
-    peers
 }

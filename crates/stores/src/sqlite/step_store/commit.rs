@@ -5,9 +5,9 @@ use sendoff_core::step::{
     Assumed, BarrierAnswer, BarrierOperation, BarrierSnapshot, Conflict, Handled, ItemWrite, Step,
     StepEnd,
 };
-use sendoff_core::time::whole_micros;
 
 use super::{item, items};
+use crate::sql::time::micros;
 use crate::sqlite::barrier::step as barrier;
 use crate::sqlite::error::Failure;
 use crate::sqlite::worker::Written;
@@ -106,7 +106,7 @@ fn apply_barriers(tx: &Connection, operations: &[BarrierOperation]) -> Result<()
 fn write(tx: &Connection, tenant: &str, write: &ItemWrite) -> Result<(), rusqlite::Error> {
     match write {
         ItemWrite::Put { item, lives } => {
-            let lives = lives.map(|lives| i64::try_from(whole_micros(lives)).unwrap_or(i64::MAX));
+            let lives = lives.map(micros);
             let values = (tenant, &item.key[..], &item.value, &item.version, lives);
             tx.prepare_cached(sql::ITEM_PUT)?.execute(values)?;
         }

@@ -1,4 +1,4 @@
-//! Leases while a snapshot keeps the server from removing dead row versions.
+//! Renewals that write only the heartbeat, because the lanes' expiry is written ahead.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use sendoff_core::store::{
 use sendoff_stores::postgres::PostgresStore;
 use tokio_postgres::Client;
 
-use crate::postgres::fixture::{Owner, connect, eventually, message, migrated, open, retry};
+use crate::postgres::fixture::{Owner, connect, message, migrated, open, retry};
 
 const DIE: &str = "UPDATE sendoff.relay SET lease_until = now() - interval '1 s'";
 
@@ -18,22 +18,17 @@ struct Scene {
     url: String,
     owner: Owner,
     client: Client,
-    _backup: Client,
 }
 
 impl Scene {
     async fn new() -> Self {
         let (store, url) = migrated().await;
         store.send_all(&[message("1", "k")]).await.unwrap();
-        let (client, backup) = (connect(&url).await, connect(&url).await);
-        backup.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await.unwrap();
-        let scene = Self { owner: Owner::of(&store).await, store, url, client, _backup: backup };
-        eventually("the lanes are written ahead", || async {
-            tokio::time::sleep(Duration::from_millis(250)).await;
-            scene.renew().await;
-            scene.is_ahead().await.then_some(())
-        })
-        .await;
+
+        let client = connect(&url).await;
+        let scene = Self { owner: Owner::of(&store).await, store, url, client };
+        scene.renew().await;
+        assert!(scene.is_ahead().await);
         scene
     }
 
@@ -114,4 +109,52 @@ async fn nothing_is_written_ahead_beside_another_version_or_after_leaving() {
     leave.keep.truncate(1);
     assert_eq!(scene.store.lease(&leave).await.unwrap().lanes, leave.keep);
     assert!(!scene.is_ahead().await);
+}
+
+#[tokio::test]
+async fn a_renewal_stores_a_low_watermark_that_has_moved_far_or_back() {
+    let scene = Scene::new().await;
+    let query = "SELECT floor FROM sendoff.lane WHERE lane = 7";
+
+    for (floor, stored) in [(10_000, 0), (10_001, 10_001), (10_000, 10_000)] {
+        let mut request = scene.request();
+        request.keep[7].floor = floor;
+
+        assert_eq!(scene.store.lease(&request).await.unwrap().lanes, request.keep);
+        assert_eq!(scene.client.query_one(query, &[]).await.unwrap().get::<_, i64>(0), stored);
+    }
+}
+
+#[tokio::test]
+async fn a_renewal_notices_a_new_relay_a_lost_lane_and_a_free_one() {
+    let scene = Scene::new().await;
+    let other = Owner::of(&open(&scene.url)).await;
+    assert_eq!(scene.store.lease(&scene.request()).await.unwrap().share, 32);
+
+    let take = "UPDATE sendoff.lane SET owner = $1, epoch = epoch + 1 WHERE lane = 7";
+    scene.client.execute(take, &[&other.id.as_str()]).await.unwrap();
+    let keep = scene.store.lease(&scene.request()).await.unwrap().lanes;
+    assert_eq!(keep.len(), 63);
+
+    scene.client.execute(&format!("{DIE} WHERE id = $1"), &[&other.id.as_str()]).await.unwrap();
+    let request = LeaseRequest { keep, ..scene.request() };
+    assert_eq!(scene.store.lease(&request).await.unwrap().lanes.len(), 64);
+}
+
+/// The other relay has seen the heartbeat end. Its takeover is not committed when the renewal begins.
+#[tokio::test]
+async fn a_renewal_waits_for_a_takeover_in_progress() {
+    let scene = Scene::new().await;
+    let take = "BEGIN; SELECT pg_advisory_xact_lock(7236834120711234150); \
+                UPDATE sendoff.lane SET owner = 'other', epoch = epoch + 1";
+    scene.client.batch_execute(take).await.unwrap();
+
+    let commit = async {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        scene.client.batch_execute("COMMIT").await.unwrap();
+    };
+    let request = scene.request();
+    let (grant, ()) = tokio::join!(scene.store.lease(&request), commit);
+
+    assert_eq!(grant.unwrap().lanes, []);
 }
