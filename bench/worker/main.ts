@@ -8,6 +8,7 @@ import { printFar } from "./far.ts";
 import { inDatabase } from "./fleet.ts";
 import { printIdle } from "./idle.ts";
 import { printKafka } from "./kafka.ts";
+import { printLight } from "./light.ts";
 import { type Figures, meter } from "./meter.ts";
 import { printRuns, printTargets, printVerdicts, type Runs } from "./report.ts";
 import { measureSchedules, printSchedules, scheduleVerdicts } from "./schedules.ts";
@@ -18,7 +19,7 @@ import { isNeeded, type Series } from "./targets.ts";
 import { TRAFFIC, type Traffic, WORKLOADS } from "./workloads.ts";
 
 const [flag, text] = [{ type: "boolean" }, { type: "string" }] as const;
-const options = { quick: flag, json: flag, idle: flag, far: flag, kafka: flag, sizing: flag, snapshot: flag, schedules: flag, targets: flag, only: text, rounds: text, traffic: text, rate: text };
+const options = { quick: flag, json: flag, idle: flag, light: flag, far: flag, kafka: flag, sizing: flag, snapshot: flag, schedules: flag, targets: flag, only: text, rounds: text, traffic: text, rate: text };
 const { values, positionals } = parseArgs({ options, allowPositionals: true });
 const rounds = Number(values.rounds ?? (values.quick ? 1 : 5));
 const traffics = (values.traffic?.split(",") ?? TRAFFIC) as Traffic[];
@@ -32,11 +33,12 @@ const admin = new pg.Pool({ connectionString: url.href, idleTimeoutMillis: 0 });
 process.env["SENDOFF_LOG_LEVEL"] ??= values.idle || values.snapshot ? "off" : "warn";
 
 if (values.idle) await printIdle(admin, url, values.quick ? 5 : 30);
+if (values.light) await printLight(admin, url, values.quick ? 30 : 300);
 if (values.far) await printFar(admin, url, rounds, values.quick ? 5 : 11);
 if (values.snapshot) await printSnapshot(admin, url, values.quick ? 3 : 20);
 if (values.kafka) await printKafka(admin, url, rounds, values.quick ? 100_000 : 1_000_000);
 if (values.sizing) await printSizing(admin, url, rounds);
-if (values.idle || values.far || values.kafka || values.sizing || values.snapshot) process.exit(0);
+if (values.idle || values.light || values.far || values.kafka || values.sizing || values.snapshot) process.exit(0);
 
 function beside(file: string): string {
   return fileURLToPath(new URL(file, import.meta.url));
@@ -56,7 +58,7 @@ async function measure(traffic: Traffic, workload: string, name: string): Promis
   // Go's target is a p99, which needs more messages than a median.
   const [samples, rate] = isGo ? [2000, 100] : [values.quick ? 100 : 300, 20];
   const { backlog } = WORKLOADS[workload];
-  const server = name.endsWith("+pooled") ? new URL(String(process.env["POOLER_URL"])) : url;
+  const server = /\+(pooled|prepared)$/.test(name) ? new URL(String(process.env["POOLER_URL"])) : url;
   const round = isGo ? [beside("go-round")] : [process.execPath, beside("round.js")];
 
   return inDatabase(admin, server, [], (database) =>

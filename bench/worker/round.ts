@@ -34,10 +34,11 @@ const { name, workload, traffic, url, backlog, samples, rate } = JSON.parse(proc
 const [system, variant] = name.split("+");
 const { work, inTransaction } = WORKLOADS[workload];
 const KEYS = variant === "one-key" ? 1 : 1000;
+if (variant === "prepared") process.env["SENDOFF_POSTGRES_POOLER"] = "prepared";
 const pool = new pg.Pool({ connectionString: url, max: 10 });
 pool.on("error", console.error).on("connect", (client) => client.on("error", console.error));
 const side = await SIDES[system](pool, url);
-const endCrowd = variant && KEYS > 1 && variant !== "pooled" && (await CROWDS[variant](pool, url));
+const endCrowd = variant && KEYS > 1 && variant !== "pooled" && variant !== "prepared" && (await CROWDS[variant](pool, url));
 await pool.query("CREATE TABLE effects (n integer PRIMARY KEY)");
 
 const sentAt: number[] = [];

@@ -41,6 +41,13 @@ export const TARGETS: Target[] = [
   { title: "Median latency, to Graphile Worker", figure: "p50_ms", of: "live write sendoff", to: ["live write graphile-worker"], bound: { max: 1.25 } },
   { title: "p99 latency in Go, to River", figure: "p99_ms", of: "live write sendoff-go", to: ["live write river"], bound: { max: 2 } },
   { title: "WAL per live message, to OTHER_BINARY", figure: "wal_bytes", of: "live write sendoff", to: ["live write sendoff-other"], bound: { max: 1.05 } },
+  {
+    title: "PostgreSQL's CPU behind PgBouncer, to a direct connection",
+    figure: "postgres_us",
+    of: "live write sendoff+prepared",
+    to: ["live write sendoff"],
+    bound: { max: 2 },
+  },
   { title: "empty, a burst to a backlog", figure: "per_s", of: "burst empty sendoff", to: ["backlog empty sendoff"], bound: { min: 0.8 } },
 ];
 
