@@ -181,7 +181,8 @@ fn result_is_true(facts: &Facts<'_>, entry: &Detail, handled: Option<&Call>) -> 
     // Such a result waits in its worker. The model has recorded the message in the inbox by then, so
     // unlike a real handler without a transaction, it does not run again if that worker loses its claim.
     // The same holds if the worker fails to store a member's result, and repeats the call.
-    let was_repeated = facts.calls(&call.job).iter().any(|later| later.span.start >= call.span.end);
+    let is_later = |other: &&Call| !std::ptr::eq(*other, call) && other.span.start >= call.span.end;
+    let was_repeated = call.batch.is_some() && facts.calls(&call.job).iter().any(is_later);
     let may_be_lost = !call.commits_result && (facts.was_claimed_again(call) || was_repeated);
 
     entry.result == call.result || (entry.result.is_none() && may_be_lost)
