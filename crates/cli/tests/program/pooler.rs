@@ -82,6 +82,19 @@ fn commands_work_and_leave_nothing_on_the_poolers_connections() {
 }
 
 #[test]
+fn doctor_warns_if_the_pooler_does_not_keep_prepared_statements() {
+    let url = pooled(&fresh_database().unwrap()).unwrap();
+    let folder = folder_for(&url, "postgres.pooler = 'prepared'");
+    folder.run(&["migrate"]).ok();
+
+    let report = folder.run(&["doctor"]).out;
+    let has_warning = report.contains("no pooler seems to keep prepared statements");
+
+    assert_eq!(has_warning, !PgBouncer::keeps_statements().unwrap(), "{report}");
+    assert_clean(&url, "doctor");
+}
+
+#[test]
 fn a_wrong_address_for_wake_ups_is_reported_and_stops_nothing() {
     let url = pooled(&fresh_database().unwrap()).unwrap();
     let closed = format!("postgres://shop:hunter2@127.0.0.1:{}/shop", free_port().unwrap());

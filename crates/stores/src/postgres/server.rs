@@ -4,6 +4,7 @@ use sendoff_core::Result;
 use sendoff_core::store::Finding;
 use sendoff_core::time::{Clock, Timestamp};
 use tokio_postgres::Row;
+use tokio_postgres::error::SqlState;
 
 use super::options::Pooler;
 use super::pool::Pool;
@@ -27,7 +28,7 @@ pub(super) async fn examine_server(pool: &Pool, connector: &Connector) -> Result
         ),
     }];
     if connector.is_pooled() {
-        findings.push(pooler(connector.options().pooler));
+        findings.push(pooler(pool, connector.options().pooler).await?);
     }
     for row in &rows {
         findings.extend(server(row, begun, Clock::system().now()));
@@ -35,7 +36,18 @@ pub(super) async fn examine_server(pool: &Pool, connector: &Connector) -> Result
     Ok(findings)
 }
 
-fn pooler(setting: Pooler) -> Finding {
+async fn pooler(pool: &Pool, setting: Pooler) -> Result<Finding> {
+    const CHECK: &str = "pooler";
+
+    if setting == Pooler::Prepared && !pool.bounded(OPERATION, renames_statements(pool)).await? {
+        return Ok(Finding::warning(
+            CHECK,
+            "postgres.pooler is \"prepared\", but no pooler seems to keep prepared statements, so \
+             relays and workers can fail with SQLSTATE 26000 or 42P05",
+            "remove postgres.pooler, or use PgBouncer 1.21 or later with max_prepared_statements",
+        ));
+    }
+
     let mut detail =
         "connected through a pooler, so no session state is used, and LISTEN works only \
                       at postgres.listen_url"
@@ -45,7 +57,25 @@ fn pooler(setting: Pooler) -> Finding {
         detail += "; if it is in session mode, postgres.pooler = \"session\" is faster; if it is \
                    PgBouncer 1.21 or later with max_prepared_statements, so is \"prepared\"";
     }
-    Finding::ok("pooler", detail)
+    Ok(Finding::ok(CHECK, detail))
+}
+
+/// A pooler that keeps prepared statements renames them, because its clients' names would collide.
+async fn renames_statements(pool: &Pool) -> Result<bool> {
+    let checkout = pool.checkout(OPERATION).await?;
+    checkout.command(&checkout.begin()).await?;
+
+    let statement = match checkout.client().prepare("SELECT 1").await {
+        Err(error) if error.code() == Some(&SqlState::DUPLICATE_PSTATEMENT) => return Ok(false),
+        prepared => prepared.map_err(|error| checkout.failed(error))?,
+    };
+    let had_our_name =
+        checkout.deallocate_type_queries().await.map_err(|error| checkout.failed(error))?;
+
+    drop(statement);
+    checkout.command(sql::COMMIT).await?;
+    checkout.keep();
+    Ok(!had_our_name)
 }
 
 fn server(row: &Row, before: Timestamp, after: Timestamp) -> Vec<Finding> {
