@@ -58,6 +58,14 @@ macro_rules! first_waiting_lane {
     };
 }
 
+/// Whether any row follows the earliest of the positions $2. If none does, no lane needs a search.
+macro_rules! any_new_row {
+    () => {
+        "(SELECT true FROM sendoff.outbox o \
+           WHERE o.seq > (SELECT min(after) FROM unnest($2::bigint[]) AS after) ORDER BY o.seq LIMIT 1)"
+    };
+}
+
 /// Yields 0 if there is a subscriber.
 macro_rules! any_subscriber {
     () => {
@@ -133,7 +141,9 @@ macro_rules! ready_rows {
                        EXISTS (SELECT 1 FROM sendoff.outbox b WHERE b.held) AND ( \
                           SELECT true FROM sendoff.outbox b WHERE b.lane = u.lane AND b.held LIMIT 1) \
                        IS TRUE AS holds \
-                  FROM unnest($1::smallint[], $2::bigint[]) AS u (lane, after) OFFSET 0) AS l \
+                  FROM unnest($1::smallint[], $2::bigint[]) AS u (lane, after) WHERE ",
+            any_new_row!(),
+            " OFFSET 0) AS l \
              CROSS JOIN LATERAL ( \
                 SELECT o.seq, o.lane, o.attempts, false AS blocker, o.key, o.id, o.source, o.topic, \
                        o.headers, o.body, o.due_at, \
@@ -242,9 +252,9 @@ pub(in crate::postgres) const ANY_WORK: &str = concat!(
          WHERE (o.lane, o.seq) > (l.lane, l.after) AND o.lane <= l.lane AND ",
     is_ready!("o"),
     " ORDER BY o.lane, o.seq LIMIT 1) AS w \
-      WHERE (SELECT true FROM sendoff.outbox o WHERE o.seq > (SELECT min(after) FROM unnest($2) AS after) \
-              ORDER BY o.seq LIMIT 1) \
-     UNION ALL SELECT 1 FROM unnest($1) AS l (lane) \
+      WHERE ",
+    any_new_row!(),
+    " UNION ALL SELECT 1 FROM unnest($1) AS l (lane) \
       CROSS JOIN LATERAL ( \
         SELECT 1 FROM sendoff.outbox o WHERE o.lane = l.lane \
            AND coalesce(o.retry_at, o.due_at) <= now() + $3::bigint * interval '1 microsecond' AND ",

@@ -1,6 +1,6 @@
 //! The idle poll's cost does not depend on rows that are not due.
 
-use super::{Explained, WAITING, relay, send};
+use super::{Explained, WAITING, ready, relay, send};
 use crate::postgres::sql;
 
 #[tokio::test]
@@ -23,7 +23,7 @@ async fn an_idle_poll_does_not_read_delayed_or_held_rows() {
 }
 
 #[tokio::test]
-async fn an_idle_poll_searches_no_lane_of_an_empty_outbox() {
+async fn a_poll_searches_no_lane_of_an_empty_outbox() {
     let (relay, client) = relay().await;
     relay.batch_execute(&format!("PREPARE any_work AS {}", sql::ANY_WORK)).await.unwrap();
     send(&client, 1, 1_000).await;
@@ -31,8 +31,10 @@ async fn an_idle_poll_searches_no_lane_of_an_empty_outbox() {
 
     let poll = "any_work(ARRAY(SELECT n::smallint FROM generate_series(0, 63) n), \
                 ARRAY(SELECT 1000::bigint FROM generate_series(0, 63)), 200000, true)";
-    let explained = Explained::of(&relay, poll).await;
-    assert!(explained.blocks() < 64, "{}", explained.text);
+    for statement in [poll, &ready(1_000, "{}")] {
+        let explained = Explained::of(&relay, statement).await;
+        assert!(explained.blocks() < 64, "{}", explained.text);
+    }
 }
 
 #[tokio::test]
