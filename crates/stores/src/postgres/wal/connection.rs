@@ -27,6 +27,8 @@ pub(super) const OPERATION: &str = "reading the replication slot";
 /// More than the server sends during a linger. With less, the reader would always seem behind and
 /// never pause, and the server would pay for one TCP segment per change.
 const READ_BYTES: usize = 1 << 20;
+/// A smaller read never counts as being behind.
+const BEHIND_BYTES_MIN: usize = 16 << 10;
 /// How long data may take to arrive from a sender that has just finished its work.
 const IN_FLIGHT: Duration = Duration::from_secs(1);
 
@@ -101,7 +103,8 @@ impl Connection {
             is_busy,
         };
         let buffer = BytesMut::new();
-        let mut changes = Changes { from, buffer, sender, address, timeout, is_tcp };
+        let mut changes =
+            Changes { from, buffer, reads: Reads::default(), sender, address, timeout, is_tcp };
         let command = sql::start(slot, publication, &lsn_text(lsn)) + "\0";
         feedback.send(b'Q', command.as_bytes()).await?;
         while changes.next()?.is_none() {
@@ -140,10 +143,25 @@ impl Sender {
     }
 }
 
+/// Tells from the size of a read whether more data is probably waiting.
+#[derive(Default)]
+struct Reads {
+    /// If the host limits the socket's buffer, even a backlog arrives in small reads.
+    largest: usize,
+}
+
+impl Reads {
+    fn is_behind(&mut self, bytes: usize) -> bool {
+        self.largest = self.largest.max(bytes);
+        bytes >= BEHIND_BYTES_MIN.max(self.largest / 2)
+    }
+}
+
 /// The receiving half.
 pub(super) struct Changes {
     from: ReadHalf<Transport>,
     buffer: BytesMut,
+    reads: Reads,
     sender: Sender,
     address: String,
     timeout: Duration,
@@ -172,7 +190,7 @@ impl Changes {
         while let Some(Ok(read @ 1..)) = self.from.read_buf(&mut space).now_or_never() {
             total += read;
         }
-        Ok(total >= READ_BYTES / 2)
+        Ok(self.reads.is_behind(total))
     }
 
     /// The next buffered `CopyBothResponse`, which comes first, or `CopyData`.
@@ -257,5 +275,24 @@ impl Feedback {
             Ok(written) => written.map_err(|error| lost(&self.address, error)),
             Err(_) => Err(timed_out(OPERATION, &self.address, self.timeout)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_is_compared_with_the_largest_that_the_socket_has_allowed() {
+        let mut reads = Reads::default();
+        assert!(!reads.is_behind(BEHIND_BYTES_MIN - 1));
+        assert!(reads.is_behind(BEHIND_BYTES_MIN));
+
+        assert!(reads.is_behind(64 << 10));
+        assert!(reads.is_behind(32 << 10));
+        assert!(!reads.is_behind((32 << 10) - 1));
+
+        assert!(reads.is_behind(READ_BYTES));
+        assert!(!reads.is_behind(64 << 10));
     }
 }
