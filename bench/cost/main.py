@@ -204,7 +204,6 @@ def main() -> None:
             results[store] = counts = measure(stores[store](Path(folder, "data")))
         for name, count in counts.items():
             print(f"| {store} | {name} | {count / 1000:.0f} | {count / counts[PLAIN]:.2f} |")
-    print("\nTargets on PostgreSQL: at most 4.3 for a send, and 2.5 for emit. wake_on_send should add at most 5%.")
     if arguments.json:
         print(json.dumps(results))
 

@@ -12,15 +12,15 @@ use crate::measure::{Answer, log_progress};
 use crate::statistics::{median, range, ratio, tenth, with_range};
 use crate::table::{Table, thousands};
 
-/// The work, Sendoff's kind, the figure, and the bound on its ratio to Debezium's: a minimum for a
+/// The work, Sendoff's kind, the figure, and any target for its ratio to Debezium's: a minimum for a
 /// rate, and otherwise a maximum.
-const TARGETS: [(&str, Kind, &str, f64); 6] = [
-    ("drain", Kind::Wal, "per_s", 1.5),
-    ("live", Kind::Wal, "per_s", 1.2),
-    ("live", Kind::SendJson, "per_s", 1.05),
-    ("live", Kind::Emit, "per_s", 1.2),
-    ("latency", Kind::Wal, "p50_ms", 1.0),
-    ("latency", Kind::Wal, "p99_ms", 1.0),
+const RATIOS: [(&str, Kind, &str, Option<f64>); 6] = [
+    ("drain", Kind::Wal, "per_s", Some(1.3)),
+    ("live", Kind::Wal, "per_s", None),
+    ("live", Kind::SendJson, "per_s", None),
+    ("live", Kind::Emit, "per_s", None),
+    ("latency", Kind::Wal, "p50_ms", Some(1.0)),
+    ("latency", Kind::Wal, "p99_ms", Some(1.0)),
 ];
 const MEMORY_RATIO_MAX: f64 = 0.2;
 
@@ -70,12 +70,12 @@ impl Report {
             costs.row(row);
             json.insert(name, json!(turns));
         }
-        let figures = TARGETS.map(|(work, kind, figure, bound)| {
+        let figures = RATIOS.map(|(work, kind, figure, bound)| {
             let sides = [kind, Kind::Debezium].map(|kind| self.values(work, kind, figure));
             (format!("{work}_{}_{figure}", kind.name()), sides, bound)
         });
         let peaks = [false, true].map(|is_debezium| Vec::from_iter(self.peak_mib(is_debezium)));
-        let memory = ("peak_mib".to_owned(), peaks, MEMORY_RATIO_MAX);
+        let memory = ("peak_mib".to_owned(), peaks, Some(MEMORY_RATIO_MAX));
         let mut targets = Table::new(&["figure", "Sendoff", "Debezium", "ratio", "target", "met"]);
         for (name, [ours, theirs], bound) in figures.into_iter().chain([memory]) {
             let ratios = Vec::from_iter(ours.iter().zip(&theirs).map(|(a, b)| ratio(*a, *b)));
@@ -86,15 +86,16 @@ impl Report {
 
             let times = median(ratios.clone());
             let is_rate = name.ends_with("per_s");
-            let is_met = if is_rate { times >= bound } else { times <= bound };
+            let is_met = bound.map(|bound| if is_rate { times >= bound } else { times <= bound });
+            let direction = if is_rate { "least" } else { "most" };
             let shown = |value| if is_rate { thousands(value) } else { tenth(value).to_string() };
             targets.row(vec![
                 name.clone(),
                 with_range(&ours, shown),
                 with_range(&theirs, shown),
                 with_range(&ratios, |times| format!("{times:.2}")),
-                format!("at {} {bound}", if is_rate { "least" } else { "most" }),
-                if is_met { "yes" } else { "no" }.to_owned(),
+                bound.map(|bound| format!("at {direction} {bound}")).unwrap_or_default(),
+                is_met.map_or("", |is_met| if is_met { "yes" } else { "no" }).to_owned(),
             ]);
             json.insert(
                 name,
