@@ -146,14 +146,18 @@ impl Sender {
 /// Tells from the size of a read whether more data is probably waiting.
 #[derive(Default)]
 struct Reads {
-    /// If the host limits the socket's buffer, even a backlog arrives in small reads.
-    largest: usize,
+    /// While the reader is behind, the size of the read that began that. It followed a pause, so it
+    /// shows how much the socket holds. If the host limits that, even a backlog arrives in small reads.
+    first_behind: Option<usize>,
 }
 
 impl Reads {
     fn is_behind(&mut self, bytes: usize) -> bool {
-        self.largest = self.largest.max(bytes);
-        bytes >= BEHIND_BYTES_MIN.max(self.largest / 2)
+        let first = self.first_behind.unwrap_or(bytes);
+        let is_behind = bytes >= BEHIND_BYTES_MIN.max(first / 2);
+
+        self.first_behind = is_behind.then_some(first);
+        is_behind
     }
 }
 
@@ -282,17 +286,23 @@ impl Feedback {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_read_is_compared_with_the_largest_that_the_socket_has_allowed() {
+    fn verdicts<const N: usize>(sizes: [usize; N]) -> [bool; N] {
         let mut reads = Reads::default();
-        assert!(!reads.is_behind(BEHIND_BYTES_MIN - 1));
-        assert!(reads.is_behind(BEHIND_BYTES_MIN));
+        sizes.map(|bytes| reads.is_behind(bytes))
+    }
 
-        assert!(reads.is_behind(64 << 10));
-        assert!(reads.is_behind(32 << 10));
-        assert!(!reads.is_behind((32 << 10) - 1));
+    #[test]
+    fn a_read_is_compared_with_the_first_after_a_pause() {
+        assert_eq!(verdicts([BEHIND_BYTES_MIN - 1, BEHIND_BYTES_MIN]), [false, true]);
+        assert_eq!(verdicts([64 << 10, 32 << 10, (32 << 10) - 1]), [true, true, false]);
+    }
 
-        assert!(reads.is_behind(READ_BYTES));
-        assert!(!reads.is_behind(64 << 10));
+    /// The server can refill a small buffer several times during one read.
+    #[test]
+    fn one_large_read_causes_at_most_one_pause() {
+        let small = 64 << 10;
+
+        assert_eq!(verdicts([small, READ_BYTES, small]), [true, true, true]);
+        assert_eq!(verdicts([READ_BYTES, small, small, small]), [true, false, true, true]);
     }
 }
