@@ -42,8 +42,8 @@ async fn pooler(pool: &Pool, setting: Pooler) -> Result<Finding> {
     if setting == Pooler::Prepared && !pool.bounded(OPERATION, renames_statements(pool)).await? {
         return Ok(Finding::warning(
             CHECK,
-            "postgres.pooler is \"prepared\", but no pooler seems to keep prepared statements, so \
-             relays and workers can fail with SQLSTATE 26000 or 42P05",
+            "postgres.pooler is \"prepared\", but no pooler seems to keep prepared statements; \
+             behind one in transaction mode, relays and workers fail with SQLSTATE 26000 or 42P05",
             "remove postgres.pooler, or use PgBouncer 1.21 or later with max_prepared_statements",
         ));
     }
@@ -65,7 +65,7 @@ async fn renames_statements(pool: &Pool) -> Result<bool> {
     let checkout = pool.checkout(OPERATION).await?;
     checkout.command(&checkout.begin()).await?;
 
-    let statement = match checkout.client().prepare("SELECT 1").await {
+    let statement = match checkout.client().prepare(sql::HEARTBEAT).await {
         Err(error) if error.code() == Some(&SqlState::DUPLICATE_PSTATEMENT) => return Ok(false),
         prepared => prepared.map_err(|error| checkout.failed(error))?,
     };
