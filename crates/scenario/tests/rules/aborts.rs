@@ -11,7 +11,7 @@ use super::on_time::STARTS_WITHIN;
 use crate::details::Detail;
 use crate::entries::{Conduct, Setting};
 use crate::handler::RETRY_AFTER;
-use crate::ledger::{Abort, Call, Job, NEVER, Sent};
+use crate::ledger::{Abort, Call, Job, Moment, NEVER, Sent};
 use crate::scenario::REMOTE;
 
 /// A heartbeat comes at least every two seconds.
@@ -99,7 +99,11 @@ fn is_skipped_soon(facts: &Facts<'_>, abort: &Abort, job: &Job) {
     let freed_at = facts.calls(job).iter().map(free_at).max().unwrap_or_default();
     let since = abort.span.end.max(*first_seen).max(freed_at);
 
-    let mut late = rows.iter().map(|(at, _)| *at).filter(|at| since + STARTS_WITHIN < *at);
+    // A copy of an applied message must not be called skipped, so it waits for its turn and ends as a duplicate.
+    let is_duplicate = |at| facts.acted(REPEATS, job, &until(at)) && facts.is_applied(job, at);
+    let is_late = |at: &Moment| since + STARTS_WITHIN < *at && !is_duplicate(*at);
+
+    let mut late = rows.iter().map(|(at, _)| *at).filter(is_late);
     if late.any(|at| facts.is_calm(&(at - STARTS_WITHIN..at))) {
         facts.report("an aborted message stays", *last_seen, job);
     }
