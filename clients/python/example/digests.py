@@ -1,6 +1,6 @@
 """A daily digest whose time each user chooses. The digest itself is sent by a subscriber of `digests.send`."""
 
-from datetime import datetime, time, timedelta, timezone
+from datetime import UTC, datetime, time, timedelta
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -19,7 +19,7 @@ def save_digest(db: Any, user_id: int, at: time, zone: str) -> None:
     )
     if old_id:
         sendoff.cancel(db, old_id)
-    plan(db, user_id, at, zone, after=datetime.now(timezone.utc))
+    plan(db, user_id, at, zone, after=datetime.now(UTC))
 
 
 def delete_digest(db: Any, user_id: int) -> None:
@@ -44,4 +44,4 @@ def digest_is_due(db: Any, message: sendoff.Message) -> None:
 
     at, zone, due_at = row
     sendoff.send(db, "digests.send", key=user_id, json=user_id)
-    plan(db, user_id, at, zone, after=max(due_at, datetime.now(timezone.utc)))
+    plan(db, user_id, at, zone, after=max(due_at, datetime.now(UTC)))

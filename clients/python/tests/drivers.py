@@ -1,13 +1,11 @@
 """Every supported driver behind one blocking interface, so that each test is written once."""
 
 import asyncio
-import builtins
 import importlib
 import inspect
 import json
 import os
 import sqlite3
-import sys
 import threading
 from base64 import b64encode
 from contextlib import contextmanager, nullcontext
@@ -39,8 +37,7 @@ def with_sqlalchemy_2(test):
 
 
 def group(*errors):
-    # On Python 3.10, pytest imports the package.
-    return sys.modules.get("exceptiongroup", builtins).ExceptionGroup("all", errors)
+    return ExceptionGroup("all", errors)
 
 
 async def resolve(value):
@@ -278,7 +275,7 @@ OTHERS = [
     Django("django-postgres", "postgres"),
     Django("django-mysql", "mysql"),
     Django("django-sqlite", "sqlite"),
+    DbApi("sqlite3-autocommit-option", "sqlite"),
+    DbApi("aiosqlite-autocommit-option", "sqlite", True),
 ]
-if sys.version_info >= (3, 12):
-    OTHERS += [DbApi("sqlite3-autocommit-option", "sqlite"), DbApi("aiosqlite-autocommit-option", "sqlite", True)]
 ALL = PLAIN + OTHERS if FULL else PLAIN

@@ -40,7 +40,7 @@ def post(port, path, body=""):
     try:
         connection.request("POST", path, body)
         return connection.getresponse().status
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         return 502
     finally:
         connection.close()

@@ -88,6 +88,19 @@ def test_djangos_persistent_connection_moves_to_each_new_thread_and_closes_at_th
 
 
 @among(SQLITE)
+def test_a_handler_may_name_types_that_only_a_type_checker_imports(connection):
+    worker, seen = sendoff.Worker(pytest.fail), []
+
+    def handler(db: Connection, message: Message, job: Context):  # noqa: F821
+        seen.append(job.subscriber)
+
+    worker.subscribe("plain", "t", handler)
+    worker.subscribe("decorated", "t", functools.wraps(handler)(lambda *given: handler(*given)))
+    sendoff.send(connection, "t")
+    worker.drain(connection)
+    assert sorted(seen) == ["decorated", "plain"]
+
+
 def test_a_decorated_handler_gets_the_context_unless_its_decorator_supplies_the_argument(connection):
     worker, seen = sendoff.Worker(pytest.fail), []
 

@@ -2,7 +2,7 @@
 
 import json
 from contextlib import closing
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import drivers
 import pytest
@@ -32,7 +32,7 @@ def ended(store, id, state="handled"):
 
 def test_details_follow_a_message_through_a_drain(driver, connection):
     api, id, sent_times = driver.api, "é ?%s:id", []
-    latest = datetime(9999, 1, 1, 22, 0, 0, 999999, tzinfo=timezone.utc)
+    latest = datetime(9999, 1, 1, 22, 0, 0, 999999, tzinfo=UTC)
 
     async def export(*_):
         sent_times.append(sendoff.Context.current().sent_at)
@@ -49,7 +49,7 @@ def test_details_follow_a_message_through_a_drain(driver, connection):
         assert (waiting.id, waiting.source, waiting.topic, waiting.key) == (id, "app", "t", "7")
         assert (waiting.state, waiting.subscriber, waiting.subscribers, waiting.due_at) == ("waiting", None, [], None)
         assert (waiting.headers, waiting.body) == ({"tenant": "é"}, b"\xff\0secret")
-        assert abs(waiting.sent_at - datetime.now(timezone.utc)) < HOUR
+        assert abs(waiting.sent_at - datetime.now(UTC)) < HOUR
         assert "secret" not in repr(waiting) and "tenant" not in repr(waiting)
 
         wait(worker.drain(connection))

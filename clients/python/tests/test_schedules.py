@@ -5,7 +5,7 @@ import os
 import threading
 import time
 from contextlib import nullcontext, suppress
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
 import drivers
@@ -20,7 +20,7 @@ from sendoff._drivers import run
 from sendoff.testing import sent
 
 SECOND = timedelta(seconds=1)
-MONDAY = datetime(2027, 1, 4, 2, tzinfo=timezone.utc)
+MONDAY = datetime(2027, 1, 4, 2, tzinfo=UTC)
 FRIDAY = MONDAY - timedelta(days=3)
 WEEKDAYS = {"cron": "0 3 * * MON-FRI", "zone": ZoneInfo("Europe/Oslo")}
 # One of each database, and of each kind of worker.

@@ -6,7 +6,7 @@ import sqlite3
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, nullcontext
-from datetime import date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from uuid import UUID
 
@@ -95,13 +95,13 @@ def test_an_explicit_transaction_in_autocommit_mode_is_accepted(driver, connect,
 
 def test_due_times_keep_their_instant(driver, connection):
     due_at = datetime(2400, 1, 1, 5, 30, 0, 123457, timezone(timedelta(hours=5, minutes=30)))
-    earliest = datetime.now(timezone.utc) + timedelta(days=1)
+    earliest = datetime.now(UTC) + timedelta(days=1)
     with driver.transaction(connection):
         driver.api.send(connection, "fixed", due_at=due_at)
         driver.api.send(connection, "delayed", delay=timedelta(days=1))
         [fixed], [delayed] = (driver.api.testing.sent(connection, topic) for topic in ("fixed", "delayed"))
     assert fixed.due_at == due_at
-    assert earliest <= delayed.due_at <= datetime.now(timezone.utc) + timedelta(days=1)
+    assert earliest <= delayed.due_at <= datetime.now(UTC) + timedelta(days=1)
 
 
 def test_a_fixed_id_is_a_duplicate_until_the_reset(driver, connection, store):
@@ -215,7 +215,7 @@ def test_common_python_values_are_converted(connection):
         {"due_at": 1893456000},
         {"delay": 60},
         {"delay": timedelta.max},
-        {"delay": timedelta(), "due_at": datetime(2030, 1, 1, tzinfo=timezone.utc)},
+        {"delay": timedelta(), "due_at": datetime(2030, 1, 1, tzinfo=UTC)},
     ],
     ids=ascii,
 )

@@ -1,7 +1,7 @@
 """Dataclasses, enums and Pydantic models as bodies."""
 
 from dataclasses import dataclass, field
-from datetime import date, datetime, timezone
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from enum import Enum
 from typing import Generic, Literal, TypeVar
@@ -29,7 +29,7 @@ class Line:
 class Order:
     id: UUID
     at: datetime
-    lines: "list[Line]"
+    lines: "list[Line]"  # noqa: UP037
     notes: dict[int, tuple[Literal["gift"], float]] = field(default_factory=dict)
 
 
@@ -44,7 +44,7 @@ def check_mismatch(kind, value, text):
 
 
 def test_a_dataclass_arrives_as_it_was_sent():
-    order = Order(uuid4(), datetime.now(timezone.utc), [Line(1), Line(2, price=Decimal("0.10"))], {1: ("gift", 0.5)})
+    order = Order(uuid4(), datetime.now(UTC), [Line(1), Line(2, price=Decimal("0.10"))], {1: ("gift", 0.5)})
     assert message(order).json(Order) == order
     assert message(Line(1)).json() == {"count": 1, "size": "s", "price": None}
     assert message({"count": 1, "added": "later"}).json(Line) == Line(1)
@@ -67,7 +67,7 @@ def test_a_pydantic_model_arrives_as_it_was_sent():
     class Parcel(BaseModel, strict=True):
         sent_at: datetime = Field(alias="sentAt")
 
-    parcel = Parcel(sentAt=datetime.now(timezone.utc))
+    parcel = Parcel(sentAt=datetime.now(UTC))
     assert message([parcel]).json(list[Parcel]) == [parcel]
     check_mismatch(Parcel, {"sentAt": "secret"}, "at sentAt")
 
@@ -76,8 +76,23 @@ Item = TypeVar("Item")
 
 
 @dataclass
-class Page(Generic[Item]):
+class Page(Generic[Item]):  # noqa: UP046
     items: list[Item]
+
+
+type Pair[Item] = tuple[Item, Item]
+type Tree = Size | list[Tree]
+
+
+@dataclass
+class Box[Item]:
+    pair: Pair[Item]
+    tree: Tree
+
+
+def test_type_aliases_and_type_parameters_are_followed():
+    box = Box((uuid4(), uuid4()), [Size.SMALL, [Size.SMALL]])
+    assert message(box).json(Box[UUID]) == box
 
 
 @dataclass

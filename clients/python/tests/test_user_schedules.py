@@ -1,7 +1,7 @@
 """The manual's recipe for schedules that users edit."""
 
 import runpy
-from datetime import datetime, time, timedelta, timezone
+from datetime import UTC, datetime, time, timedelta
 from pathlib import Path
 from types import SimpleNamespace
 from zoneinfo import ZoneInfo
@@ -32,7 +32,7 @@ def worker():
 
 
 def in_hours(hours):
-    return (datetime.now(timezone.utc) + timedelta(hours=hours)).replace(microsecond=0)
+    return (datetime.now(UTC) + timedelta(hours=hours)).replace(microsecond=0)
 
 
 def digests(db):
@@ -79,5 +79,5 @@ def test_an_outage_causes_one_run(db, worker):
 
 def test_a_time_stays_local_when_the_clocks_change(db):
     oslo = ZoneInfo("Europe/Oslo")
-    recipe.plan(db, 1, time(8), "Europe/Oslo", after=datetime(2030, 3, 30, 7, tzinfo=timezone.utc))
+    recipe.plan(db, 1, time(8), "Europe/Oslo", after=datetime(2030, 3, 30, 7, tzinfo=UTC))
     assert [due_at.astimezone(oslo).isoformat() for due_at in due_times(db)] == ["2030-03-31T08:00:00+02:00"]

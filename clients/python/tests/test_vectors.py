@@ -72,7 +72,7 @@ def test_outcomes(case, db):
 @cases("times")
 def test_times(case, db):
     with expecting(case.get("error")):
-        sendoff.send(db, "t", due_at=datetime.fromisoformat(case["time"].replace("Z", "+00:00")))
+        sendoff.send(db, "t", due_at=datetime.fromisoformat(case["time"]))
         assert db.execute("SELECT due_at FROM sendoff_outbox").fetchall() == [(int(case["microseconds"]),)]
 
 

@@ -1,6 +1,6 @@
 """How an application tests its messaging. Run with `manage.py test shop`."""
 
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 from django.test import TransactionTestCase
 
@@ -24,7 +24,7 @@ class ShopTest(TransactionTestCase):
         self.client.post(
             "/batches/weekend", {"address": "1 Quay Street", "items": ["tent", "boat"]}, "application/json"
         )
-        Order.objects.filter(item="tent").update(placed_at=datetime(2024, 1, 6, tzinfo=timezone.utc))
+        Order.objects.filter(item="tent").update(placed_at=datetime(2024, 1, 6, tzinfo=UTC))
 
-        worker.run_tick("report", at=datetime(2024, 1, 8, 2, tzinfo=timezone.utc))
+        worker.run_tick("report", at=datetime(2024, 1, 8, 2, tzinfo=UTC))
         self.assertEqual(Report.objects.get().orders, 1)

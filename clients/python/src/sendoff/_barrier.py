@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, fields, replace
 from datetime import timedelta
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from . import _hints, _late, _outcome, _values
 from ._drivers import Database, writable
@@ -61,9 +61,6 @@ class Changed:
 
     members: int
     complete: bool
-
-
-Reply = TypeVar("Reply", Created, Acknowledged, Changed)
 
 
 async def create(
@@ -257,7 +254,9 @@ def _given(arguments: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in arguments.items() if value is not None}
 
 
-async def _call(db: Database, reply: type[Reply], function: str, id: Identifier, tenant: str, **rest: Any) -> Reply:
+async def _call[Reply: (Created, Acknowledged, Changed)](
+    db: Database, reply: type[Reply], function: str, id: Identifier, tenant: str, **rest: Any
+) -> Reply:
     result = await _answer(db, function, id, tenant, **rest)
     return reply(**{field.name: result[field.name] for field in fields(reply)})
 

@@ -58,7 +58,7 @@ class Result:
     status: Literal["ok", "failed", "pending", "missing"]
     error: str | None
     result: Any = field(repr=False)
-    late: "Result | None" = field(default=None, compare=False)
+    late: Result | None = field(default=None, compare=False)
 
 
 async def status(connection: Any, /, id: Identifier, *, tenant: str = "") -> Status | None:

@@ -17,7 +17,7 @@ AsyncApply = Callable[[Any, Message], Awaitable[object]]
 _NO_GENERATOR = "the handler must not be a generator, because its body would never run"
 
 # The settings of `warnings` belong to the whole process. A forked process needs its own lock, as it may inherit a held one.
-_catching: "dict[int, threading.RLock]" = {}
+_catching: dict[int, threading.RLock] = {}
 
 
 def check_runs(apply: Apply) -> Apply:

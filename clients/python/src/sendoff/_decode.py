@@ -6,8 +6,8 @@ from dataclasses import MISSING, fields, is_dataclass
 from datetime import date, datetime, time
 from decimal import Decimal
 from enum import EnumMeta
-from types import NoneType, UnionType
-from typing import Any, Literal, NewType, TypeVar, Union, get_args, get_origin, get_type_hints
+from types import NoneType
+from typing import Any, Literal, NewType, TypeAliasType, TypeVar, Union, get_args, get_origin, get_type_hints
 from uuid import UUID
 
 from . import _pydantic
@@ -36,7 +36,10 @@ def _convert(kind: Any, value: Any, path: str) -> Any:
         return value
     if isinstance(kind, NewType):
         return decode(kind.__supertype__, value, path)
-    if origin in (Union, UnionType):
+    if isinstance(origin, TypeAliasType):
+        variables = dict(zip(origin.__type_params__, arguments, strict=False))
+        return decode(_substituted(origin.__value__, variables), value, path)
+    if origin is Union:
         for choice in sorted(arguments, key=lambda choice: _misfit(choice, value)):
             with suppress(Reject):
                 return decode(choice, value, path)
@@ -84,8 +87,7 @@ def _scalar(kind: Any, value: Any) -> Any:
     if kind is Decimal:
         return Decimal(str(_expect(value, str, int, float)))
     if kind in (datetime, date, time):
-        # Python 3.10 does not read the Z.
-        return kind.fromisoformat(_expect(value, str).replace("Z", "+00:00"))
+        return kind.fromisoformat(_expect(value, str))
     if isinstance(kind, EnumMeta):
         return kind(value)
     if get_origin(kind) is Literal:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from . import _queries, _values
 from ._drivers import Row, database, decode
@@ -15,8 +15,6 @@ from ._message import Message, stored_body, stored_headers
 from ._settings import settings
 from ._status import storable_id
 from ._values import Identifier
-
-T = TypeVar("T")
 
 _STATES = ("quarantined", "retrying", "running", "waiting", "delayed", "discarded", "skipped", "superseded", "handled")
 _POSITION = re.compile("-".join(["(0|[1-9][0-9]{0,17})"] * 3))
@@ -59,7 +57,7 @@ class DeliveryDetails:
     def json(self) -> Any: ...
 
     @overload
-    def json(self, kind: type[T]) -> T: ...
+    def json[T](self, kind: type[T]) -> T: ...
 
     def json(self, kind: Any = Any) -> Any:
         """Parses the body as `Message.json` does. Raises `InvalidInput` if `body` is None."""

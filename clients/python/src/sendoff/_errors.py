@@ -95,9 +95,7 @@ def without_locals() -> Iterator[None]:
 
 
 def members(error: BaseException) -> Sequence[BaseException]:
-    """Goes by the name, because Python 3.10 has exception groups only as a package."""
-    is_group = any(base.__name__ == "BaseExceptionGroup" for base in type(error).__mro__)
-    return getattr(error, "exceptions", ()) if is_group else ()
+    return error.exceptions if isinstance(error, BaseExceptionGroup) else ()
 
 
 def verdict(error: BaseException | None, depth: int = _WRAPPERS_MAX) -> Reject | RetryAfter | None:

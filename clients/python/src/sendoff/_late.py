@@ -13,8 +13,8 @@ from ._errors import BarrierRefused
 
 CODES = ("conflict", "cancelled", "expired")
 
-# A function with `try` or `with` has one of these. The last three are those of Python 3.10.
-_CATCHING = {"PUSH_EXC_INFO", "SETUP_FINALLY", "SETUP_WITH", "SETUP_ASYNC_WITH"}
+# A function with `try` or `with` has this instruction.
+_CATCHING = "PUSH_EXC_INFO"
 
 _ignoring: ContextVar[bool] = ContextVar("sendoff.late", default=False)
 
@@ -41,6 +41,6 @@ def is_ignored() -> bool:
         if frame.f_code is tolerating.__code__:
             return True
         is_ours = str(frame.f_globals.get("__name__")).startswith("sendoff.")
-        if not is_ours and any(one.opname in _CATCHING for one in dis.get_instructions(frame.f_code)):
+        if not is_ours and any(one.opname == _CATCHING for one in dis.get_instructions(frame.f_code)):
             break
     return False

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 from uuid import UUID
 
 from . import _values
@@ -17,8 +17,6 @@ from ._errors import InvalidInput, undecodable
 from ._record import RECORD_HEADER, BrokerRecord, read_record
 from ._settings import settings
 from ._values import Identifier
-
-T = TypeVar("T")
 
 # None is a JSON value, so it cannot mean "not given".
 UNSET: Any = object()
@@ -55,7 +53,7 @@ class Message:
     def json(self) -> Any: ...
 
     @overload
-    def json(self, kind: type[T]) -> T: ...
+    def json[T](self, kind: type[T]) -> T: ...
 
     def json(self, kind: Any = Any) -> Any:
         """Parses the body, optionally into a dataclass or Pydantic model. A tombstone is JSON's null.
@@ -69,7 +67,7 @@ class Message:
             return decode(kind, _json.loads(self.body), "body")
         except InvalidInput:
             raise
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise undecodable("the body is not JSON") from None
 
 

@@ -118,7 +118,7 @@ class Consumer:
         self._after: After | None = None
         self._needs_real_connection = threading.Event()
 
-    def variant(self, name: str, apply: Apply, after: After) -> "Consumer":
+    def variant(self, name: str, apply: Apply, after: After) -> Consumer:
         """Another name and wrapper for the same handler."""
         other = copy.copy(self)
         other.name, other._apply, other._after = name, apply, after

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime, timedelta
 from itertools import chain
-from typing import Any, NoReturn
+from typing import Any, Never
 
 from . import _hints, _values
 from ._drivers import Database, Row, mysql_code, writable
@@ -30,7 +30,7 @@ async def send(
     connection: Any,
     /,
     topic: str,
-    *misplaced: NoReturn,
+    *misplaced: Never,
     key: Identifier | None = None,
     json: Any = UNSET,
     body: bytes | str | None = None,
@@ -84,7 +84,7 @@ async def send_once(
     connection: Any,
     /,
     topic: str,
-    *misplaced: NoReturn,
+    *misplaced: Never,
     id: Identifier,
     key: Identifier | None = None,
     json: Any = UNSET,

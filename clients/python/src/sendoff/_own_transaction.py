@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Mapping
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, NoReturn, TypedDict
+from typing import Any, Never, TypedDict, Unpack
 
 from ._drivers import database, run
 from ._errors import SendoffError
@@ -12,9 +12,6 @@ from ._outbox import build_from, insert, refuse_positional_payload
 from ._own_connection import own_connection
 from ._spans import sending
 from ._values import Identifier
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 _WAIT_SECONDS_MAX = 30
 _LIMIT_LOCK_WAITS = (
@@ -35,7 +32,7 @@ class SendOptions(TypedDict, total=False):
     delay: timedelta | None
 
 
-def send_in_own_transaction(pool: Any, /, topic: str, *misplaced: NoReturn, **options: "Unpack[SendOptions]") -> str:
+def send_in_own_transaction(pool: Any, /, topic: str, *misplaced: Never, **options: Unpack[SendOptions]) -> str:
     """Begins a transaction, sends a message and commits. Returns the message's id.
 
     `pool` is what a `Worker` takes, or Django's connection. The message does not roll back with your other writes.
@@ -45,14 +42,14 @@ def send_in_own_transaction(pool: Any, /, topic: str, *misplaced: NoReturn, **op
 
 
 async def async_send_in_own_transaction(
-    pool: Any, /, topic: str, *misplaced: NoReturn, **options: "Unpack[SendOptions]"
+    pool: Any, /, topic: str, *misplaced: Never, **options: Unpack[SendOptions]
 ) -> str:
     """The asynchronous version of `sendoff.send_in_own_transaction`."""
     refuse_positional_payload(misplaced)
     try:
         # The pools of asyncpg and aiomysql would wait for the caller's connection forever.
         return await asyncio.wait_for(_send(pool, topic, options, is_async=True), _WAIT_SECONDS_MAX)
-    except asyncio.TimeoutError as error:
+    except TimeoutError as error:
         raise SendoffError(
             "send_in_own_transaction timed out; if the caller holds a connection or a transaction, use send", "busy"
         ) from error

@@ -4,12 +4,12 @@ import json
 from base64 import b64decode
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 RECORD_HEADER = "sendoff-record"
 
-_EPOCH = datetime.fromtimestamp(0, timezone.utc)
+_EPOCH = datetime.fromtimestamp(0, UTC)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -45,7 +45,7 @@ def read_record(headers: Mapping[str, str]) -> BrokerRecord | None:
             key=_bytes(fields.get("key")),
             headers=[_header(entry, headers) for entry in fields["headers"]],
         )
-    except (LookupError, ValueError, TypeError, AttributeError, OverflowError):
+    except LookupError, ValueError, TypeError, AttributeError, OverflowError:
         return None
 
 

@@ -15,7 +15,7 @@ def writing_bind(session: Any) -> Any:
         # Routers recognize a write by one of these two signs.
         with as_if_flushing(session):
             return session.get_bind(clause=_sample_write())
-    except (AttributeError, LookupError, TypeError):
+    except AttributeError, LookupError, TypeError:
         # This router expects each write to have one of the application's models.
         return session.get_bind()
     except UnboundExecutionError:

@@ -4,7 +4,7 @@ import json
 import re
 from collections.abc import Mapping
 from dataclasses import fields, is_dataclass
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from typing import Any, SupportsInt
@@ -16,10 +16,10 @@ from ._errors import InvalidInput
 Identifier = str | int | UUID
 
 RESERVED_PREFIX = "$sendoff."
-EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 MICROSECOND = timedelta(microseconds=1)
 
-_LATEST = datetime(9999, 12, 30, 22, 0, 0, 999999, tzinfo=timezone.utc)
+_LATEST = datetime(9999, 12, 30, 22, 0, 0, 999999, tzinfo=UTC)
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 _HEADER_NAME = re.compile(r"[^\x00-\x1f\x7f-\x9f\s:]+")
 _LINE_BREAK_OR_NUL = re.compile(r"[\0\r\n]")
@@ -113,13 +113,13 @@ def due_time(due_at: datetime | None, delay: timedelta | None) -> datetime | Non
         raise InvalidInput("give due_at or delay, not both")
     try:
         if delay is not None:
-            due_at = datetime.now(timezone.utc) + duration("delay", delay)
+            due_at = datetime.now(UTC) + duration("delay", delay)
         if due_at is None:
             return None
         if not isinstance(due_at, datetime) or due_at.utcoffset() is None:
             raise InvalidInput("due_at must be a datetime with a time zone")
         if due_at <= _LATEST:
-            return due_at.astimezone(timezone.utc)
+            return due_at.astimezone(UTC)
     except OverflowError:
         pass
     raise InvalidInput("the due time must be between 0001-01-01 and 9999-12-30")

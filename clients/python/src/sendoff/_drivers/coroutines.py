@@ -6,12 +6,9 @@ With a synchronous driver it never suspends, so `run` can finish it without an e
 import functools
 import inspect
 from collections.abc import Callable, Coroutine
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate
 
 from .._errors import InvalidInput
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 async def resolve(value: Any) -> Any:
@@ -28,7 +25,7 @@ def check_synchronous(connection: object) -> None:
         raise InvalidInput("the connection is asynchronous; use the functions of sendoff.aio and await them")
 
 
-def run(operation: Coroutine[Any, Any, T]) -> T:
+def run[T](operation: Coroutine[Any, Any, T]) -> T:
     """Finishes a coroutine that uses only synchronous connections."""
     try:
         operation.send(None)
@@ -39,7 +36,9 @@ def run(operation: Coroutine[Any, Any, T]) -> T:
     raise InvalidInput("the call is asynchronous; use the functions of sendoff.aio and await them")
 
 
-def blocking(operation: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Callable[Concatenate[Any, P], T]:
+def blocking[**P, T](
+    operation: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]],
+) -> Callable[Concatenate[Any, P], T]:
     """Makes the synchronous version of an operation."""
 
     @functools.wraps(operation)

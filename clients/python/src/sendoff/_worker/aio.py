@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any
+from typing import Any, Self
 from weakref import WeakSet
 
 from .. import _values
@@ -20,9 +20,6 @@ from .signals import SIGNAL_CHECK_SECONDS, on_signal, pass_to_server
 from .subscriber import Subscriber
 from .tasks import Tasks
 from .turns import Turns
-
-if TYPE_CHECKING:
-    from typing_extensions import Self
 
 
 class Worker(BaseWorker):
@@ -122,7 +119,7 @@ class Worker(BaseWorker):
     ) -> int:
         return await drain(connection, self._drain_setup(connection, is_async=True), advance, attempt, tick)
 
-    async def __aenter__(self) -> "Self":
+    async def __aenter__(self) -> Self:
         await self.start()
         return self
 

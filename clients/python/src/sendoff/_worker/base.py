@@ -4,7 +4,7 @@ import os
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, nullcontext, suppress
 from datetime import datetime, timedelta, tzinfo
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, overload
+from typing import Any, Never, Unpack, overload
 
 from .._calls import check_runs
 from .._drivers import Database
@@ -21,11 +21,6 @@ from .pool_link import PoolLink
 from .relay import Relay, Runners
 from .subscriber import Handler, Options, ScheduleOptions, Subscriber
 from .tick import Timing, make_tick, timing
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-Function = TypeVar("Function", bound=Handler)
 
 STOP_TIMEOUT = timedelta(seconds=30)
 _TIMES_BY_KEYWORD = "pass a schedule's times by keyword, as cron=... or every=...; only its handler may follow its name"
@@ -74,17 +69,17 @@ class BaseWorker:
         return (relay := self._relay) is not None and relay.is_ready
 
     @overload
-    def subscribe(
-        self, name: str, topics: str | Iterable[str], **options: "Unpack[Options]"
+    def subscribe[Function: Handler](
+        self, name: str, topics: str | Iterable[str], **options: Unpack[Options]
     ) -> Callable[[Function], Function]: ...
 
     @overload
-    def subscribe(
-        self, name: str, topics: str | Iterable[str], handler: Function, **options: "Unpack[Options]"
+    def subscribe[Function: Handler](
+        self, name: str, topics: str | Iterable[str], handler: Function, **options: Unpack[Options]
     ) -> Function: ...
 
     def subscribe(
-        self, name: str, topics: str | Iterable[str], handler: Handler | None = None, **options: "Unpack[Options]"
+        self, name: str, topics: str | Iterable[str], handler: Handler | None = None, **options: Unpack[Options]
     ) -> Any:
         """Has `handler(connection, message)` apply each message of the topics once. Without `handler`, a decorator.
 
@@ -94,18 +89,18 @@ class BaseWorker:
         return self._add(name, topics, handler, options)
 
     @overload
-    def schedule(
+    def schedule[Function: Handler](
         self,
         name: str,
         *,
         cron: str | None = None,
         zone: str | tzinfo | None = None,
         every: timedelta | None = None,
-        **options: "Unpack[ScheduleOptions]",
+        **options: Unpack[ScheduleOptions],
     ) -> Callable[[Function], Function]: ...
 
     @overload
-    def schedule(
+    def schedule[Function: Handler](
         self,
         name: str,
         handler: Function,
@@ -113,18 +108,18 @@ class BaseWorker:
         cron: str | None = None,
         zone: str | tzinfo | None = None,
         every: timedelta | None = None,
-        **options: "Unpack[ScheduleOptions]",
+        **options: Unpack[ScheduleOptions],
     ) -> Function: ...
 
     def schedule(
         self,
         name: str,
         handler: Handler | None = None,
-        *misplaced: NoReturn,
+        *misplaced: Never,
         cron: str | None = None,
         zone: str | tzinfo | None = None,
         every: timedelta | None = None,
-        **options: "Unpack[ScheduleOptions]",
+        **options: Unpack[ScheduleOptions],
     ) -> Any:
         """Has `handler(connection, tick)` apply each tick once, across all workers. Without `handler`, a decorator.
 
@@ -146,7 +141,7 @@ class BaseWorker:
         options: Options,
         schedule: Timing | None = None,
     ) -> Any:
-        def add(handler: Function) -> Function:
+        def add[Function: Handler](handler: Function) -> Function:
             if self.running:
                 raise InvalidInput("the worker is running; subscribe before you start it")
             if any(other.name == name for other in self._subscribers):

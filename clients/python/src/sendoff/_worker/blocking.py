@@ -7,7 +7,7 @@ import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext, suppress
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any
+from typing import Any, Self
 
 from .. import _values
 from .._drivers import check_synchronous, run
@@ -24,10 +24,6 @@ from .signals import SIGNAL_CHECK_SECONDS, on_signal
 from .subscriber import Handler, Subscriber
 from .threads import Threads
 from .turns import EndTurn, Turns
-
-if TYPE_CHECKING:
-    from typing_extensions import Self
-
 
 # gunicorn and Kubernetes kill a process 30 s after asking it to stop.
 _EXIT_TIMEOUT = timedelta(seconds=25)
@@ -152,7 +148,7 @@ class Worker(BaseWorker):
         check_synchronous(connection)
         return run(drain(connection, self._drain_setup(connection, is_async=False), advance, attempt, tick))
 
-    def __enter__(self) -> "Self":
+    def __enter__(self) -> Self:
         self.start()
         return self
 

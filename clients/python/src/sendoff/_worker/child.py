@@ -74,7 +74,7 @@ class Child:
     def _write(self) -> int:
         try:
             written = self.process.stdin.write(self._unsent) or 0
-        except (OSError, ValueError):
+        except OSError, ValueError:
             written = len(self._unsent)
         del self._unsent[:written]
         return written

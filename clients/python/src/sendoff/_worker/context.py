@@ -54,7 +54,7 @@ class Context:
             self._result = _outcome.checked_json("result", result).decode()
 
     @staticmethod
-    def current() -> "Context | None":
+    def current() -> Context | None:
         """The context of the handler that runs on this thread or task."""
         return current.get()
 
@@ -89,7 +89,7 @@ def start_span(context: Context, server: Server | None = None) -> _spans.Span:
 
 
 @types.coroutine
-def isolated(work: Coroutine[Any, Any, None]) -> Generator[Any, Any, None]:
+def isolated(work: Coroutine[Any, Any, None]) -> Generator[Any, Any]:
     """Awaits `work` with a copy of the context variables. Unlike a task, this needs no event loop."""
     variables = copy_context()
     resume: Callable[[Any], Any] = work.send

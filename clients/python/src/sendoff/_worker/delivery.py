@@ -97,7 +97,7 @@ class Delivery(Attempt):
     def _is_aborted(self) -> bool:
         return not self.abandoned and any(context.cancelled.is_set() for context in self._contexts)
 
-    def is_refused(self, running: Collection["Delivery"], limits: Limits) -> bool:
+    def is_refused(self, running: Collection[Delivery], limits: Limits) -> bool:
         """Answers if too many handlers hang. One message leaves room for others, and so does one subscriber."""
         own = [other for other in running if other.abandoned and other.subscriber is self.subscriber]
         spare = limits.abandoned if any(other.session.keeps_place for other in own) else ABANDONED_MAX

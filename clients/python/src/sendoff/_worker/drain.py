@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from datetime import timedelta
-from typing import Any, TypeVar
+from typing import Any
 
 from .. import _values
 from .._drivers import Database, Isolation, database
@@ -27,8 +27,6 @@ from .nesting import is_inside_transaction, savepoint
 from .records import CANCELLED, Ending, Endings
 from .subscriber import Subscriber
 from .summary import summary
-
-T = TypeVar("T")
 
 _ROUNDS_MAX = 1000
 _CALLS_MAX = 100_000
@@ -130,7 +128,7 @@ class _Drain(Attempt):
         async with self._begin(db):
             yield db
 
-    async def _block(self, call: Callable[..., T], *arguments: object) -> T:
+    async def _block[T](self, call: Callable[..., T], *arguments: object) -> T:
         return await asyncio.to_thread(call, *arguments) if self._setup.resources.is_async else call(*arguments)
 
     async def wait_for_worker(self) -> None:

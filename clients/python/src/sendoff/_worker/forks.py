@@ -31,7 +31,7 @@ pipes: set[Any] = set()
 # The process that this module's state belongs to.
 _pid = os.getpid()
 # By process id, because a lock may be inherited in a locked state.
-_adoption_locks: "dict[int, threading.RLock]" = {}
+_adoption_locks: dict[int, threading.RLock] = {}
 _adopting_pid: int | None = None
 _has_worker = False
 _guarded_classes: set[type] = set()

@@ -1,6 +1,7 @@
 """Decides whether a handler gets the `Context` as its third argument."""
 
 import inspect
+from annotationlib import Format
 from collections.abc import Awaitable, Callable
 
 from .._errors import InvalidInput
@@ -17,8 +18,8 @@ class Parameters:
         # How Python's error begins if the decorated function gets too few or too many arguments.
         self._mismatch: str | None = None
         try:
-            inner = inspect.signature(handler)
-        except (TypeError, ValueError):
+            inner = _signature(handler)
+        except TypeError, ValueError:
             return
         function = getattr(handler, "func", handler)
         third = _required_third(inner)
@@ -49,10 +50,15 @@ class Parameters:
         await (run() if takes_context else run(context))
 
 
+def _signature(handler: Callable[..., object], follow_wrapped: bool = True) -> inspect.Signature:
+    """An annotation may name a type that is imported only for type checkers."""
+    return inspect.signature(handler, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF)
+
+
 def _own_signature(handler: Callable[..., object]) -> inspect.Signature:
     try:
-        return inspect.signature(handler, follow_wrapped=False)
-    except (TypeError, ValueError):
+        return _signature(handler, follow_wrapped=False)
+    except TypeError, ValueError:
         # The decorator is written in C.
         return inspect.signature(lambda *_: None)
 

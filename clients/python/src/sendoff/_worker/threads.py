@@ -187,6 +187,6 @@ class Threads:
             return [delivery.deadline - time.monotonic() for delivery in self._jobs if not delivery.abandoned]
 
     def _end(self, delivery: Delivery, job: _Job) -> None:
-        # Connecting must not delay other timeouts. Python 3.12 starts no thread during its exit.
+        # Connecting must not delay other timeouts. Python starts no thread during its exit.
         with suppress(RuntimeError):
             job.ender = self._spawn(lambda: run(delivery.end_session(self._resources.enter)))

@@ -4,7 +4,7 @@ import json
 from base64 import b64decode
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import datetime, timedelta, timezone, tzinfo
+from datetime import UTC, datetime, timedelta, tzinfo
 
 from .. import _values
 from .._errors import InvalidInput
@@ -34,8 +34,7 @@ def timing(cron: str | None, zone: str | tzinfo | None, every: timedelta | None)
 
 def decode_tick(message: Message) -> Tick:
     body = message.json()
-    # Python 3.10 does not read the suffix Z.
-    return Tick(*(datetime.fromisoformat(body[name].replace("Z", "+00:00")) for name in ("at", "since")))
+    return Tick(*(datetime.fromisoformat(body[name]) for name in ("at", "since")))
 
 
 def make_tick(program: binary.Program, name: str, schedule: Timing, at: datetime, since: datetime | None) -> Message:
@@ -50,4 +49,4 @@ def make_tick(program: binary.Program, name: str, schedule: Timing, at: datetime
 def _instant(what: str, value: object) -> str:
     if not isinstance(value, datetime) or value.utcoffset() is None:
         raise InvalidInput(f"{what} must be a datetime with a time zone")
-    return value.astimezone(timezone.utc).isoformat(timespec="milliseconds")
+    return value.astimezone(UTC).isoformat(timespec="milliseconds")
