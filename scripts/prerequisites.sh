@@ -6,7 +6,7 @@ export SENDOFF_TEST_TOOLS=${SENDOFF_TEST_TOOLS:-$HOME/.cache/sendoff-test}
 export PATH=$SENDOFF_TEST_TOOLS/nextest/bin:$PATH:/usr/sbin
 
 nextest_version=0.9.132
-nats_version=2.15.3
+nats_version=2.15.4
 
 has() { command -v "$1" >/dev/null; }
 at_least() { printf '%s\n%s\n' "$2" "$1" | sort --version-sort --check=quiet; }
@@ -66,17 +66,9 @@ missing_build_packages() {
     pkg-config --exists zlib 2>/dev/null || echo zlib1g-dev
 }
 
-missing_java_packages() {
-    has javac || echo default-jdk-headless
-    has mvn || echo maven
-}
-
 missing_galera_packages() { [ -e /usr/lib/galera/libgalera_smm.so ] || echo galera-4; }
 
-missing_lint_packages() {
-    has shellcheck || echo shellcheck
-    has javac || echo default-jdk-headless
-}
+missing_lint_packages() { has shellcheck || echo shellcheck; }
 
 missing_database_packages() {
     local name
@@ -85,7 +77,6 @@ missing_database_packages() {
     has mariadbd || echo mariadb-server-core
     has mariadb-dump || echo mariadb-client
     for name in pgbouncer sqlite3 curl jq openssl; do has "$name" || echo "$name"; done
-    /usr/bin/python3 -c 'import psycopg' 2>/dev/null || echo python3-psycopg
 }
 
 missing_redis_packages() { has redis-server || echo redis-server; }
@@ -97,24 +88,13 @@ missing_server_packages() {
     [ -x /usr/lib/rabbitmq/bin/rabbitmq-server ] || echo rabbitmq-server
 }
 
-missing_python_packages() {
-    /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || printf '%s\n' python3-venv ca-certificates
-}
-
 # mysqlclient has no wheels for Linux.
-missing_mysqlclient_packages() {
-    pkg-config --exists libmariadb 2>/dev/null || echo libmariadb-dev
-    [ -x /usr/bin/python3-config ] || echo python3-dev
-}
+missing_mysqlclient_packages() { pkg-config --exists libmariadb 2>/dev/null || echo libmariadb-dev; }
 
 missing_browser_packages() { has chromium || printf '%s\n' chromium fonts-inter; }
 
-missing_node_packages() { has npm || printf '%s\n' nodejs npm; }
-
 missing_language_packages() {
     php -r 'exit((int) !extension_loaded("pdo_mysql"));' 2>/dev/null || printf '%s\n' php-cli php-mysql
-    has npm || printf '%s\n' nodejs npm
-    has javac || echo default-jdk-headless
     [ -e /usr/share/java/postgresql.jar ] || echo libpostgresql-jdbc-java
     [ -e /usr/share/java/mariadb-java-client.jar ] || echo libmariadb-java
 }
@@ -147,24 +127,52 @@ need_packages() {
     [ ${#packages[@]} -eq 0 ] || die "still missing or too old (PostgreSQL must be 15 or later): ${packages[*]}"
 }
 
+# Debian's languages are too old. If the installed version $3 of $1 is below $2, this puts conda-forge's package $4 on the PATH.
+need_language() {
+    local name=$1 needed=$2 found=$3 package=$4
+    local folder=$SENDOFF_TEST_TOOLS/$package-$needed
+    if at_least "${found:-0}" "$needed"; then return; fi
+
+    PATH=$folder/bin:$PATH
+    if [ -d "$folder/bin" ]; then return; fi
+    has micromamba || die "install $name $needed or later"
+    install_with "$name $needed" micromamba create -y -p "$folder" -c conda-forge "$package=$needed"
+}
+
+# Prints the first version number in a command's output.
+version_of() { "$@" 2>/dev/null | grep -oE '[0-9]+(\.[0-9]+)*' | sed -n 1p; }
+
+need_python() { need_language Python 3.15 "$(version_of python3 --version)" python; }
+need_node() { need_language Node.js 26 "$(version_of node --version)" nodejs; }
+need_go() { need_language Go 1.27 "$(version_of go env GOVERSION)" go-nocgo; }
+
+need_java() {
+    need_language Maven 3.10 "$(version_of mvn --batch-mode --version)" maven
+    need_language Java 25 "$(version_of javac --version)" openjdk
+}
+
 install_python_tools() {
     local folder=$1
     shift
-    "${venv_python:-/usr/bin/python3}" -m venv --clear "$folder" &&
+    python3 -m venv --clear "$folder" &&
         "$folder/bin/pip" install --disable-pip-version-check "$@" &&
-        echo "$*" >"$folder/installed"
+        echo "$(python3 --version) $*" >"$folder/installed"
 }
 
 # Keeps the virtual environment $1 at exactly the requirements that follow.
 need_python_tools() {
     local folder=$SENDOFF_TEST_TOOLS/$1
     shift
-    need_packages python
-    [ "$(cat "$folder/installed" 2>/dev/null)" = "$*" ] || install_with "$*" install_python_tools "$folder" "$@"
+    need_python
+    [ "$(cat "$folder/installed" 2>/dev/null)" != "$(python3 --version) $*" ] || return 0
+    install_with "$*" install_python_tools "$folder" "$@"
 }
 
+# For the Python programs in the manual.
+need_psycopg() { need_python_tools psycopg 'psycopg[binary]==3.3.11'; }
+
 # Pinned, because moto_tuning.py patches its internals. AWS's signer for MSK shares its boto3.
-need_moto() { need_python_tools moto 'moto[server]==5.2.5' aws-msk-iam-sasl-signer-python==1.0.2; }
+need_moto() { need_python_tools moto 'moto[server]==5.2.7' aws-msk-iam-sasl-signer-python==1.0.2; }
 
 # The official libraries that the webhook tests use as receivers.
 need_receivers() { need_python_tools receivers standardwebhooks==1.4.2 cloudevents==2.2.0; }
@@ -176,17 +184,6 @@ need_babelqueue() {
 
 # Confluent's serializers, for examples/avro.
 need_avro() { need_python_tools avro 'confluent-kafka[avro]==2.16.2'; }
-
-# Debian's is too old for pgx and nats-server.
-need_go() {
-    local folder=$SENDOFF_TEST_TOOLS/go found
-    found=$(go env GOVERSION 2>/dev/null)
-    if at_least "${found:-go0}" go1.26; then return; fi
-    PATH=$folder/bin:$PATH
-    if [ -x "$folder/bin/go" ]; then return; fi
-    has micromamba || die "install Go 1.26 or later"
-    install_with "Go 1.26" micromamba create -y -p "$folder" -c conda-forge go-nocgo=1.26
-}
 
 # Neither Debian nor conda-forge has a current server, so build it from source (about a minute).
 need_current_nats() {
@@ -237,7 +234,7 @@ need_connect() { need_jars "Kafka Connect" crates/conformance/src/servers/connec
 # Keeps the tool folder $3 at the dependencies of the POM $2. $1 names them.
 need_jars() {
     local pom=$2 folder=$SENDOFF_TEST_TOOLS/$3
-    need_packages java
+    need_java
     if cmp -s "$pom" "$folder/installed"; then return; fi
     rm -rf "$folder"
     install_with "$1" copy_jars "$pom" "$folder"
@@ -246,7 +243,7 @@ need_jars() {
 
 copy_jars() {
     mvn --batch-mode --file "$1" -DoutputDirectory="$2" -DmarkersDirectory="$scratch/markers" \
-        org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies
+        org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies
 }
 
 install_kafka() {
@@ -260,7 +257,7 @@ install_kafka() {
 
 need_kafka() {
     local source=crates/conformance/src/servers/kafka folder=$SENDOFF_TEST_TOOLS/kafka sum
-    need_packages java
+    need_java
     sum=$(cat "$source/pom.xml" "$source/Broker.java" | cksum)
     [ "$(cat "$folder/installed" 2>/dev/null)" = "$sum" ] || install_with Kafka install_kafka "$source" "$folder" "$sum"
 }
@@ -286,33 +283,23 @@ missing_emulator_packages() { has qemu-aarch64 || echo qemu-user; }
 
 need_package_tests() {
     local folder=$SENDOFF_TEST_TOOLS/glibc-2.17 platform=64
-    need_packages node
+    need_node
     need_packages packaging
     need_python_tools packages pytest==9.2.0 auditwheel==6.8.2
-    has micromamba || die "install micromamba, which provides the Node.js and the old glibc that the packages are tested on"
-    [ -x "$SENDOFF_TEST_TOOLS/node-22/bin/node" ] ||
-        install_with "Node.js 22" micromamba create -y -p "$SENDOFF_TEST_TOOLS/node-22" -c conda-forge nodejs=22.22.3
     [ ! -d "$folder" ] || return 0
+    has micromamba || die "install micromamba, which provides the old glibc that the packages are tested on"
     [ "$(uname -m)" = x86_64 ] || platform=$(uname -m)
     install_with "glibc 2.17" micromamba create -y -p "$folder" -c conda-forge "sysroot_linux-$platform=2.17"
 }
 
-# Compiles better-sqlite3, without optimization and with the installed Node's headers if there are any.
-install_knex() {
-    local prefix
-    prefix=$(node --print 'path.resolve(process.execPath, "../..")')
-    [ ! -e "$prefix/include/node/node.h" ] || local -x npm_config_nodedir=$prefix
-    CFLAGS=-O0 CXXFLAGS=-O0 npm_config_build_from_source=true npm install --no-audit --no-fund --prefix "$@"
-}
-
 need_migration_tools() {
     local folder=$SENDOFF_TEST_TOOLS/knex
-    local packages=(knex@3.3.0 pg@8.23.1 mysql2@3.26.1 better-sqlite3@12.11.1)
-    need_python_tools migrations alembic==1.20.1 sqlalchemy==2.1.9 django==5.2.20 'psycopg[binary]==3.3.9' pymysql==1.2.4
+    local packages=(knex@3.3.0 pg@8.23.1 mysql2@3.27.0 better-sqlite3@13.2.0)
+    need_python_tools migrations alembic==1.21.0 sqlalchemy==2.1.11 django==6.1.4 'psycopg[binary]==3.3.11' pymysql==1.2.4
     need_jars Flyway examples/migrations/flyway/pom.xml flyway
-    need_packages node
+    need_node
     [ "$(cat "$folder/installed" 2>/dev/null)" != "${packages[*]}" ] || return 0
-    install_with "${packages[*]}" install_knex "$folder" "${packages[@]}"
+    install_with "${packages[*]}" npm install --no-audit --no-fund --ignore-scripts --prefix "$folder" "${packages[@]}"
     echo "${packages[*]}" >"$folder/installed"
 }
 
@@ -324,10 +311,9 @@ need_browser() {
 }
 
 need_javascript_linters() {
-    local folder=$SENDOFF_TEST_TOOLS/javascript packages=(oxlint@1.99.0 typescript@7.1.2 uplot@1.6.32)
-    need_packages node
+    local folder=$SENDOFF_TEST_TOOLS/javascript packages=(oxlint@1.101.0 typescript@7.1.2 uplot@1.6.32)
+    need_node
     [ "$(cat "$folder/installed" 2>/dev/null)" != "${packages[*]}" ] || return 0
-    at_least "$(node --version)" v20.19 || die "linting the console needs Node.js 20.19 or later"
     install_with "${packages[*]}" npm install --no-audit --no-fund --prefix "$folder" "${packages[@]}"
     echo "${packages[*]}" >"$folder/installed"
 }
@@ -390,6 +376,7 @@ need_client_linters() {
     need_go
     need_javascript_linters
     need_packages lint
+    need_java
     need_python_tools lint ruff==0.17.8 mypy==2.5.0
 }
 

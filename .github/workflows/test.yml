@@ -20,7 +20,7 @@ jobs:
     timeout-minutes: 360
     # The tests install Debian 12's servers. Some tests mount a file system or create namespaces.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --privileged --shm-size 2g
     steps:
       - uses: actions/checkout@v6
@@ -30,7 +30,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v6
         with:
-          node-version: 22
+          node-version: 26
           package-manager-cache: false
       - uses: mamba-org/setup-micromamba@v2
         with:

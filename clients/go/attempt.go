@@ -38,7 +38,7 @@ type attempt[Tx any] struct {
 func (r *run[Tx]) deliver(from *relay, line incoming) {
 	s, first := r.subscriptions[line.Subscriber], line.Messages[0]
 	a := &attempt[Tx]{run: r, subscription: s, inTransaction: s.inTransaction || first.GiveUp != nil, isExclusive: line.Exclusive,
-		transaction: transaction[Tx]{Client: r.worker.client, consumer: line.Consumer, messages: line.Messages, hasClaims: true, poolSize: r.poolSize}}
+		Client: r.worker.client, consumer: line.Consumer, messages: line.Messages, hasClaims: true, poolSize: r.poolSize}
 	if a.dialect != driver.SQLite { // SQLite is always serializable.
 		a.isolation = s.options.Isolation
 	}

@@ -59,7 +59,7 @@ func NewClient[Tx any](d Driver[Tx], config Config) *Client[Tx] {
 	if d.Dialect() == driver.Postgres {
 		prefix = `"` + strings.ReplaceAll(config.Schema, `"`, `""`) + `".`
 	}
-	c := &Client[Tx]{store: store{config: config, logger: guardLogger(config.Logger), dialect: d.Dialect(), prefix: prefix}, driver: d}
+	c := &Client[Tx]{config: config, logger: guardLogger(config.Logger), dialect: d.Dialect(), prefix: prefix, driver: d}
 	if config.Trace != nil {
 		c.server = serverAttributes(d.Server())
 	}

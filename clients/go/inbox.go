@@ -29,7 +29,7 @@ func (c *Client[Tx]) handle(ctx context.Context, consumer, source, id, topic str
 	if err := cmp.Or(checkName("the consumer", consumer), checkText("the source", source, keyBytesMax), checkID("the id", id)); err != nil {
 		return err
 	}
-	t := transaction[Tx]{Client: c, consumer: consumer, messages: []*claimed{{Delivery: Delivery{Source: source, ID: id}}}}
+	t := transaction[Tx]{Client: c, consumer: consumer, messages: []*claimed{{Source: source, ID: id}}}
 	err := t.run(ctx, func(ctx context.Context, tx Tx, _ *claimed) error {
 		ctx = context.WithValue(ctx, handledTopic{}, topic)
 		return searchable(apply(ctx, c.driver.ForHandler(ctx, tx)))

@@ -42,7 +42,7 @@ func (d *Delivery) Record() *BrokerRecord {
 		BrokerRecord
 		TimeMs  *int64 `json:"time_ms"`
 		Headers [][]*string
-	}{BrokerRecord: BrokerRecord{Partition: -1, Offset: -1}}
+	}{Partition: -1, Offset: -1}
 	if json.Unmarshal([]byte(d.Headers[recordHeader]), &encoded) != nil || encoded.Headers == nil {
 		return nil
 	}

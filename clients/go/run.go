@@ -56,11 +56,9 @@ func (r *run[Tx]) launch(ctx context.Context, p program) (*relay, error) {
 
 func (r *run[Tx]) receive(from *relay, line incoming) {
 	answer := func(with func(*relay, incoming)) {
-		r.answers.Add(1)
-		go func() {
-			defer r.answers.Done()
+		r.answers.Go(func() {
 			with(from, line)
-		}()
+		})
 	}
 	switch client := r.worker.client; line.Type {
 	case "deliver":

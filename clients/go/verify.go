@@ -85,7 +85,7 @@ func decodeRequest(header http.Header, body []byte) (_ *Delivery, err error) {
 	if header.Values("sendoff-key") != nil {
 		d.Key = field("sendoff-key")
 	}
-	for _, name := range strings.Fields(header.Get("sendoff-headers")) {
+	for name := range strings.FieldsSeq(header.Get("sendoff-headers")) {
 		d.Headers[name] = field(name)
 	}
 	for name := range header {

@@ -9,9 +9,9 @@
     <license><name>Apache-2.0</name></license>
   </licenses>
   <properties>
-    <maven.compiler.release>17</maven.compiler.release>
+    <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <spring-boot.version>3.5.7</spring-boot.version>
+    <spring-boot.version>4.2.1</spring-boot.version>
   </properties>
   <dependencyManagement>
     <dependencies>
@@ -86,6 +86,9 @@
       <groupId>org.flywaydb</groupId><artifactId>flyway-mysql</artifactId><scope>test</scope>
     </dependency>
     <dependency>
+      <groupId>org.flywaydb</groupId><artifactId>flyway-database-postgresql</artifactId><scope>test</scope>
+    </dependency>
+    <dependency>
       <groupId>org.liquibase</groupId><artifactId>liquibase-core</artifactId><scope>test</scope>
     </dependency>
     <!-- The versions that the Quarkus of quarkus/pom.xml uses. -->
@@ -105,24 +108,11 @@
       <groupId>org.jboss.logging</groupId><artifactId>jboss-logging</artifactId><version>3.6.2.Final</version><scope>test</scope>
     </dependency>
   </dependencies>
+  <!-- The ends of the range in docs/languages/java.md. The oldest drivers are those that its Spring Boot selects. -->
   <profiles>
     <profile>
-      <id>default</id>
-      <activation><activeByDefault>true</activeByDefault></activation>
-      <dependencies>
-        <dependency>
-          <groupId>org.flywaydb</groupId><artifactId>flyway-database-postgresql</artifactId><scope>test</scope>
-        </dependency>
-      </dependencies>
-    </profile>
-    <!-- The ends of the range in docs/languages/java.md. The oldest drivers are those that this Spring Boot selects. -->
-    <profile>
-      <id>oldest</id>
-      <properties><spring-boot.version>3.2.0</spring-boot.version></properties>
-    </profile>
-    <profile>
       <id>newest</id>
-      <properties><spring-boot.version>4.2.1</spring-boot.version></properties>
+      <activation><activeByDefault>true</activeByDefault></activation>
       <dependencies>
         <dependency>
           <groupId>org.postgresql</groupId><artifactId>postgresql</artifactId><version>42.7.15</version><scope>test</scope>
@@ -132,9 +122,6 @@
         </dependency>
         <dependency>
           <groupId>com.mysql</groupId><artifactId>mysql-connector-j</artifactId><version>26.10.0</version><scope>test</scope>
-        </dependency>
-        <dependency>
-          <groupId>org.flywaydb</groupId><artifactId>flyway-database-postgresql</artifactId><scope>test</scope>
         </dependency>
         <dependency>
           <groupId>org.springframework.boot</groupId><artifactId>spring-boot-flyway</artifactId><scope>test</scope>
@@ -160,6 +147,10 @@
         </dependency>
       </dependencies>
     </profile>
+    <profile>
+      <id>oldest</id>
+      <properties><spring-boot.version>3.5.7</spring-boot.version></properties>
+    </profile>
   </profiles>
   <build>
     <resources>
@@ -170,8 +161,8 @@
       </resource>
     </resources>
     <plugins>
-      <plugin><artifactId>maven-compiler-plugin</artifactId><version>3.14.0</version></plugin>
-      <plugin><artifactId>maven-surefire-plugin</artifactId><version>3.5.3</version></plugin>
+      <plugin><artifactId>maven-compiler-plugin</artifactId><version>3.16.0</version></plugin>
+      <plugin><artifactId>maven-surefire-plugin</artifactId><version>3.7.0</version></plugin>
     </plugins>
   </build>
 </project>

@@ -4,7 +4,7 @@ const { signals } = require("node:os").constants;
 const binary = require("./sendoff-path.js");
 
 const words = process.argv.slice(2);
-// Since Node.js 22.15. It does not return.
+// It does not return. Other runtimes may lack it.
 process.execve?.(binary, [binary, ...words], process.env);
 
 const child = spawn(binary, words, { stdio: "inherit" });

@@ -1,6 +1,5 @@
 """The READMEs' programs, each in an empty folder with nothing but the packages."""
 
-import os
 import subprocess
 import sys
 
@@ -18,8 +17,7 @@ def test_the_python_program():
     assert prints(".venv/bin/python", "hello.py") == expected
 
 
-def test_the_node_program(monkeypatch):
-    monkeypatch.setenv("PATH", f"{os.environ['SENDOFF_TEST_TOOLS']}/node-22/bin", prepend=":")
+def test_the_node_program():
     patterns = ("sendoff-cli-[0-9]*.tgz", "sendoff-cli-linux-*.tgz", "sendoff-[0-9]*.tgz")
     run("npm", "install", "--no-audit", "--prefix", ".", "better-sqlite3@13", *map(package, patterns))
     expected = save_readme_program("hello.mjs", "clients/typescript")

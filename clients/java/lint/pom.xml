@@ -6,7 +6,7 @@
   <version>1</version>
   <dependencies>
     <dependency>
-      <groupId>com.puppycrawl.tools</groupId><artifactId>checkstyle</artifactId><version>10.26.1</version>
+      <groupId>com.puppycrawl.tools</groupId><artifactId>checkstyle</artifactId><version>14.6.0</version>
     </dependency>
   </dependencies>
 </project>

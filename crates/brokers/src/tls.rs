@@ -20,7 +20,10 @@ const OPERATION: &str = "preparing TLS";
 pub(crate) fn client_config(files: &TlsFiles, roots: Arc<RootCertStore>) -> Result<ClientConfig> {
     let unexpected =
         |error: rustls::Error| Error::new(ErrorKind::Unexpected, OPERATION).caused_by(error);
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    // With a second provider compiled in, an application's own rustls could no longer choose a default.
+    #[allow(deprecated, reason = "ring lacks only post-quantum key exchange")]
+    let provider = Arc::new(ring::default_provider());
+    let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(unexpected)?
         .with_root_certificates(roots);

@@ -165,7 +165,6 @@ tokio::task_local! {
 
 impl AnySubject {
     /// Makes `AnySubject` stand for `S` while the case runs.
-    #[must_use]
     pub fn bind<S: OutboxSubject>(case: Case) -> Case {
         let factory = Factory {
             facts: S::facts(),

@@ -5,7 +5,7 @@
   <artifactId>migrations</artifactId>
   <version>1</version>
   <properties>
-    <flyway.version>13.13.0</flyway.version>
+    <flyway.version>13.15.0</flyway.version>
   </properties>
   <dependencies>
     <dependency>
@@ -26,12 +26,12 @@
     <dependency>
       <groupId>org.mariadb.jdbc</groupId>
       <artifactId>mariadb-java-client</artifactId>
-      <version>3.5.11</version>
+      <version>4.0.0</version>
     </dependency>
     <dependency>
       <groupId>org.xerial</groupId>
       <artifactId>sqlite-jdbc</artifactId>
-      <version>3.54.1.0</version>
+      <version>3.55.0.0</version>
     </dependency>
   </dependencies>
 </project>

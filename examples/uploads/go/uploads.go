@@ -81,8 +81,7 @@ func (p printer) report(ctx context.Context, tx pgx.Tx, upload string, epoch int
 
 // isPermanent reports bad data, a violated constraint or a barrier's refusal.
 func isPermanent(err error) bool {
-	var failure *pgconn.PgError
-	if errors.As(err, &failure) {
+	if failure, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return failure.Code[:2] == "22" || failure.Code[:2] == "23"
 	}
 	var refused *sendoff.RefusedError

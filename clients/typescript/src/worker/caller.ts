@@ -1,4 +1,5 @@
-// Tells whether a handler made the current call. An AsyncLocalStorage would slow every promise of the process before Node.js 24.
+// Tells whether a handler made the current call.
+// An AsyncLocalStorage would also count the listeners that a handler left behind, such as one for a signal.
 
 /** A minifier keeps the name of a method. */
 export const marker = {

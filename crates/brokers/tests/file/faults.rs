@@ -157,7 +157,7 @@ async fn a_kill_keeps_confirmed_lines_and_drops_a_torn_one() {
 async fn write_forever(path: &Path) {
     let publisher = target(path);
     let run = std::process::id();
-    for round in 0.. {
+    for round in 0..u32::MAX {
         let batch: Vec<Message> =
             (0..10).map(|n| message(format!("{run}-{round}-{n}"), vec![b'x'; 3_000])).collect();
         let publishes = batch.iter().map(|message| publisher.publish(message));

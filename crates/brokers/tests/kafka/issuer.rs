@@ -66,6 +66,7 @@ impl Issuer {
         std::fs::write(folder.path().join("secret"), format!("{SECRET}\r\n")).unwrap();
         let own = authority.certify(&["127.0.0.1"]).unwrap();
         let chain = vec![CertificateDer::from_pem_slice(own.certificate.as_bytes()).unwrap()];
+        #[allow(deprecated, reason = "the product uses ring too")]
         let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()

@@ -30,7 +30,9 @@ async fn gateway(
     port: u16,
 ) -> String {
     let der = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
-    let (provider, mut roots) = (Arc::new(ring::default_provider()), RootCertStore::empty());
+    #[allow(deprecated, reason = "the product uses ring too")]
+    let provider = Arc::new(ring::default_provider());
+    let mut roots = RootCertStore::empty();
     roots.add(der(authority.pem())).unwrap();
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
     let key = PrivateKeyDer::from_pem_slice(allowed.as_bytes()).unwrap();

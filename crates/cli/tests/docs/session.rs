@@ -56,6 +56,8 @@ struct Session {
     blocks: PathBuf,
     work: PathBuf,
     programs: PathBuf,
+    /// The folder of a `python3` that has psycopg.
+    python: PathBuf,
     rabbitmq: Option<servers::VirtualHost>,
     redis: Option<servers::Redis>,
     database: String,
@@ -87,6 +89,7 @@ impl Session {
             blocks: folder.join("blocks"),
             work: folder.join("work"),
             programs: folder.join("programs"),
+            python: servers::python("psycopg")?.with_file_name(""),
             rabbitmq: uses("AMQP_URL").then(servers::rabbitmq).transpose()?,
             redis: uses("REDIS_URL").then(servers::Redis::start).transpose()?,
             database: if postgres { servers::fresh_database()? } else { String::new() },
@@ -98,8 +101,6 @@ impl Session {
             fs::create_dir(made)?;
         }
         symlink(env!("CARGO_BIN_EXE_sendoff"), session.programs.join("sendoff"))?;
-        // Use Debian's Python, which has the packaged database drivers.
-        symlink("/usr/bin/python3", session.programs.join("python3"))?;
         let mut script = PROLOGUE.to_owned();
         for (number, block) in page.blocks.iter().enumerate() {
             session.add(&mut script, number, block)?;
@@ -149,7 +150,7 @@ impl Session {
             .arg(self.blocks.join("session.sh"))
             .current_dir(&self.work)
             .stdin(std::process::Stdio::null())
-            .env("PATH", format!("{}:{path}", self.programs.display()))
+            .env("PATH", format!("{}:{}:{path}", self.programs.display(), self.python.display()))
             .envs(self.rabbitmq.as_ref().map(|host| ("AMQP_URL", host.url())))
             .envs(self.redis.as_ref().map(|redis| ("REDIS_URL", redis.url())))
             .envs(self.mysql.as_ref().map(|url| ("MYSQL_URL", url)))

@@ -40,8 +40,7 @@ else:
 
     fn produce(folder: &Folder, place: &str) {
         folder.write("producer.py", PRODUCER);
-        // Use Debian's Python, which has the packaged database drivers.
-        let python = Command::new("/usr/bin/python3")
+        let python = Command::new(sendoff_conformance::servers::python("psycopg").unwrap())
             .args([folder.path("producer.py").as_os_str(), place.as_ref()])
             .output()
             .unwrap();

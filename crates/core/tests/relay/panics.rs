@@ -36,7 +36,7 @@ impl Faulty {
 
 fn panic_while_any(left: &AtomicU32) {
     let more = |left: u32| left.checked_sub(1);
-    if left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, more).is_ok() {
+    if left.try_update(Ordering::SeqCst, Ordering::SeqCst, more).is_ok() {
         panic!("on purpose");
     }
 }

@@ -140,7 +140,7 @@ impl Mark {
         to.extend(self.seq.to_le_bytes());
     }
 
-    fn decode(record: &[u8]) -> Option<Self> {
+    fn decode(record: &[u8; RECORD_BYTES]) -> Option<Self> {
         Some(Self {
             phase: Phase::from_byte(*record.first()?)?,
             at: u64::from_le_bytes(record.get(8..16)?.try_into().ok()?),

@@ -183,7 +183,7 @@ impl Log {
         }
         let whole = self.rest.len() - self.rest.len() % RECORD_BYTES;
         let records = self.rest.drain(..whole).collect::<Vec<u8>>();
-        self.pending.extend(records.chunks_exact(RECORD_BYTES).filter_map(Mark::decode));
+        self.pending.extend(records.as_chunks().0.iter().filter_map(Mark::decode));
         Ok(())
     }
 
@@ -225,7 +225,7 @@ impl Log {
 /// If the file cannot be read.
 pub fn history(path: &Path, of: impl Fn(u128) -> bool) -> io::Result<Vec<Mark>> {
     let records = std::fs::read(path)?;
-    let marks = records.chunks_exact(RECORD_BYTES).filter_map(Mark::decode);
+    let marks = records.as_chunks().0.iter().filter_map(Mark::decode);
     Ok(marks.filter(|mark| of(mark.id)).collect())
 }
 

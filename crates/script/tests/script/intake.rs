@@ -210,8 +210,7 @@ impl Subscription for LossyAcks {
         self.to.next(max).await
     }
     async fn acknowledge(&self, receipt: &Receipt) -> Result<()> {
-        let left =
-            self.times.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1));
+        let left = self.times.try_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1));
         if left.is_ok() {
             return Ok(());
         }

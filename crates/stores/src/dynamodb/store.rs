@@ -82,7 +82,7 @@ impl DynamoDbStore {
     pub(super) fn next_seq(&self) -> i64 {
         let by_time = (self.now().as_microsecond() << 10) | fastrand::i64(0..1024);
         let next = |last: i64| Some(by_time.max(last + 1));
-        match self.last_seq.fetch_update(Ordering::SeqCst, Ordering::SeqCst, next) {
+        match self.last_seq.try_update(Ordering::SeqCst, Ordering::SeqCst, next) {
             Ok(last) | Err(last) => by_time.max(last + 1),
         }
     }

@@ -437,6 +437,7 @@ impl Table {
 }
 
 /// A plain write fails while a transaction involves its item, and the SDK does not retry that.
+#[allow(clippy::result_large_err, reason = "the SDK's own result is passed on")]
 async fn retry_conflicts<T, E, F>(send: impl Fn() -> F) -> Result<T, SdkError<E>>
 where
     E: ProvideErrorMetadata,

@@ -36,7 +36,7 @@ pub(super) async fn watch_during<T>(
 }
 
 async fn watch(from: &Origin, monitor: &Monitor, interval: Duration) -> Infallible {
-    let Origin::Table(table) = from else { return std::future::pending().await };
+    let Origin::Table(table) = from else { match std::future::pending::<Infallible>().await {} };
     let (mut log, mut previous) = (Log::default(), None);
     loop {
         let started = Instant::now();

@@ -181,10 +181,10 @@ fn binding_digest(certificate: &X509Ref) -> Option<MessageDigest> {
         // It is the algorithm's first parameter, which the `openssl` crate does not expose.
         Nid::RSASSAPSS => {
             let parsed = Certificate::from_der(&certificate.to_der().ok()?).ok()?;
-            let parameters = parsed.signature_algorithm.parameters?;
+            let parameters = parsed.signature_algorithm().parameters.as_ref()?;
             let mut reader = SliceReader::new(parameters.value()).ok()?;
             let hash: Option<AlgorithmIdentifierOwned> =
-                reader.context_specific(TagNumber::N0, TagMode::Explicit).ok()?;
+                reader.context_specific(TagNumber(0), TagMode::Explicit).ok()?;
             match hash {
                 Some(hash) => Asn1Object::from_str(&hash.oid.to_string()).ok()?.nid(),
                 None => Nid::SHA1,

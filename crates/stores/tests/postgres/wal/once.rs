@@ -13,7 +13,7 @@ async fn it_ends_although_a_later_message_is_always_in_flight() {
     shop.target.always(On::Any, Act::Delay(Duration::from_secs(1)));
     shop.sql(&insert("a1")).await;
     let write = async {
-        for n in 0_u32.. {
+        for n in 0..u32::MAX {
             shop.sql(&format!("INSERT INTO outboxevent VALUES ('{n}', '{n}')")).await;
             sleep(Duration::from_millis(50)).await;
         }

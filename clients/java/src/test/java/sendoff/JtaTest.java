@@ -27,7 +27,6 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 import org.hibernate.SessionFactory;
 import org.hibernate.dialect.MySQLDialect;
-import org.hibernate.engine.transaction.jta.platform.internal.JBossStandAloneJtaPlatform;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.BeforeEach;
@@ -132,7 +131,8 @@ class JtaTest {
             factory.setJtaDataSource(pool);
             factory.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
             factory.setManagedTypes(PersistenceManagedTypes.of(Shop.Order.class.getName()));
-            factory.getJpaPropertyMap().put("hibernate.transaction.jta.platform", new JBossStandAloneJtaPlatform());
+            factory.getJpaPropertyMap().put("hibernate.transaction.jta.platform",
+                "org.hibernate.engine.transaction.jta.platform.internal.JBossStandAloneJtaPlatform");
             factory.getJpaPropertyMap().put("hibernate.current_session_context_class", "jta");
             // Hibernate cannot detect MariaDB through MySQL's driver.
             if (url.startsWith("jdbc:mysql")) factory.getJpaPropertyMap().put("hibernate.dialect", MySQLDialect.class.getName());

@@ -35,7 +35,7 @@ pub(super) async fn read(configuration: &Configuration, name: &str) -> Result<Su
     let listed = find(&any, dialect, name).await?;
     let mut survey = Survey {
         dialect,
-        schema: Some(listed.schema.clone()).filter(|_| !listed.is_visible),
+        schema: (!listed.is_visible).then(|| listed.schema.clone()),
         name: listed.name.clone(),
         columns: Vec::new(),
         indexes: Vec::new(),

@@ -223,7 +223,7 @@ impl<'a> Draft<'a> {
 
     pub(super) fn suggest(&mut self, text: impl Into<String>, sql: String) {
         // A view's table would have to change instead.
-        let sql = Some(sql).filter(|_| !self.survey.is_view);
+        let sql = (!self.survey.is_view).then_some(sql);
         self.proposal.notes.push(Note { text: text.into(), sql });
     }
 
