@@ -450,3 +450,40 @@ async fn a_member_that_is_nearly_due_fails_only_if_its_cancellation_succeeds() {
     shop.run(">", 2).await;
     assert_eq!(shop.errors().await, ["cancelled"]);
 }
+
+/// A handler that cannot start before this time, as with a pool that is full.
+#[derive(Debug)]
+struct StartsAt(tokio::time::Instant);
+
+#[async_trait::async_trait]
+impl worker::Handler for StartsAt {
+    async fn handle(&self, _: &ConsumerName, _: Vec<Delivery>, _: Duration) -> worker::Outcome {
+        match tokio::time::Instant::now() < self.0 {
+            true => worker::Outcome::Failed(PublishError::unreachable("no connection is free")),
+            false => worker::Outcome::Applied,
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn skipped_members_do_not_wait_for_the_backoff_of_an_outage() {
+    let row = |id: usize| Message::builder("shop", "row").id(id.to_string()).build().unwrap();
+    let shop = Shop::with(plan(), &Vec::from_iter((1..=200).map(row))).await;
+    let recovers_after = SECOND * 20;
+    let handler = Arc::new(StartsAt(tokio::time::Instant::now() + recovers_after));
+
+    let cancel = async {
+        sleep(recovers_after).await;
+        let mut transaction = shop.memory.begin();
+        Barriers::new().change(&mut transaction, "b", &Change::Cancel).await.unwrap();
+        transaction.commit().await.unwrap();
+
+        shop.store.admin().send_all(&[row(0)]).await.unwrap();
+        sleep(SECOND * 7).await;
+    };
+    shop.worker(Subscriber::with_handler("rows", ["row"], handler).unwrap()).run(cancel).await;
+
+    let ended = shop.memory.deliveries().history(HistoryOf::All, i64::MAX, 300).await.unwrap();
+    let count = |outcome| ended.iter().filter(|one| one.outcome == outcome).count();
+    assert_eq!((count("skipped"), count("handled")), (200, 1));
+}

@@ -5,10 +5,10 @@
 use std::future::pending;
 
 use sendoff_core::consumer::HandlerError;
-use sendoff_core::store::Which;
 use sendoff_core::store::delivery::{Original, Subscribers};
+use sendoff_core::store::{PauseAdmin, PauseScope, Which};
 use sendoff_core::worker::Subscriber;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::worker::{SECOND, Shop};
 
@@ -102,5 +102,50 @@ async fn messages_that_keep_failing_leave_the_backlog_half_of_the_time() {
         // The three first attempts and their pauses take seven seconds, and the last turn may be cut short.
         assert!(calls(&shop, "new") >= 140, "{}", shop.calls());
         assert!(calls(&shop, "old") >= 8, "{}", shop.calls());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_goes_before_a_backlog_that_was_paused() {
+    // The retry becomes due either during the pause or after it.
+    for wait in [SECOND * 5, SECOND * 14] {
+        let shop = with_backlog("old").await;
+        let email = shop.email(async move |shop, _, _| {
+            if shop.calls() == "old/1" {
+                shop.memory.pause(&PauseScope::Target("email".to_owned()), "").await?;
+                return Err(HandlerError::retry_after(wait));
+            }
+
+            sleep(SECOND / 10).await;
+            Ok(())
+        });
+
+        let operator = async {
+            sleep(SECOND * 10).await;
+            shop.memory.resume(None).await.unwrap();
+            sleep(SECOND * 6).await;
+        };
+        shop.worker(&email.concurrency(1)).build().unwrap().run(operator).await;
+        assert_eq!(calls(&shop, "old"), 2, "{}", shop.calls());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_messages_go_before_the_backlog_however_many_pauses_an_outage_takes() {
+    for pauses in 1..=4 {
+        let shop = with_backlog("old").await;
+        let recovers_at = Instant::now() + SECOND * 6 * pauses - SECOND * 3;
+        let email = shop.email(async move |_, _, _| {
+            sleep(SECOND / 100).await;
+            match Instant::now() < recovers_at {
+                true => Err(HandlerError::unavailable("rate limit", SECOND * 6)),
+                false => Ok(()),
+            }
+        });
+        shop.run(&email, 6 * pauses + 5).await;
+
+        let all_calls = shop.calls();
+        let place = all_calls.split(' ').rev().position(|call| call == "old/1").unwrap();
+        assert!(place > 250, "{all_calls}");
     }
 }

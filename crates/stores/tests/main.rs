@@ -19,6 +19,7 @@ mod message_status;
 mod mysql;
 #[cfg(feature = "sqlx-0_9-sqlite")]
 mod on_thread;
+mod order;
 mod postgres;
 mod postgres_barrier;
 mod postgres_conformance;

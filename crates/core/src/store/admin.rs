@@ -90,6 +90,19 @@ pub trait OutboxAdmin: std::fmt::Debug + Send + Sync + 'static {
     /// Database errors.
     async fn requeue(&self, which: &Which) -> Result<RepairResult>;
 
+    /// Like [`Self::requeue`], for up to [`MessageAction::MESSAGES_MAX`] listed messages. Unlike
+    /// [`Self::act`], it needs only a relay's privileges. The default requeues them one at a time.
+    ///
+    /// # Errors
+    /// Database errors.
+    #[doc(hidden)]
+    async fn requeue_listed(&self, messages: &[MessageRef]) -> Result<()> {
+        for MessageRef { source, id, .. } in messages {
+            self.requeue(&Which::Id { id: id.clone(), source: Some(source.clone()) }).await?;
+        }
+        Ok(())
+    }
+
     /// Deletes quarantined messages and releases those held behind them. For each key without
     /// another blocker, the lowest held row is retried now, and the others follow once it is
     /// published.

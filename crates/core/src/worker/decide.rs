@@ -68,7 +68,7 @@ pub(super) fn before_handler(
     } else if row.awaits_quarantine() {
         self::quarantine(setup, row, QuarantineReason::Attempts, &hung_error(setup, row), false)
     } else if let Some(pause) = queue::pause_for(pauses, &row.subscriber, topic, message.key()) {
-        park(QueueKind::Paused(pause.clone()), Duration::ZERO)
+        park(row.queue_kind().paused(pause.clone()), Duration::ZERO)
     } else if suspects::is_fatal(row) {
         quarantine(
             QuarantineReason::Permanent,

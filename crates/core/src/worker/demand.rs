@@ -13,12 +13,9 @@ use super::poll::Polled;
 use super::results::Results;
 use super::setup::Setup;
 use super::slots::{Run, Slots};
-use super::supply::{AHEAD, Supply};
+use super::supply::{AHEAD, AHEAD_ROWS_MAX, Supply};
 use crate::store::delivery::{DeliveryRow, Exchange, FanOut, Queue, QueueKind, Want};
 use crate::time::Timestamp;
-
-/// The most deliveries that one subscriber claims ahead.
-const AHEAD_ROWS_MAX: usize = 500;
 
 /// Successors overtake other keys' ready deliveries. A smaller claim would save too little for that.
 const SUCCESSORS_FROM: usize = 8;
@@ -61,6 +58,10 @@ impl Demand {
         self.supplies[subscriber].skipped += 1;
     }
 
+    pub(super) fn needs_handler(&mut self, subscriber: usize, now: Instant) {
+        self.supplies[subscriber].needs_handler(now);
+    }
+
     pub(super) fn is_throttled(&self, subscriber: usize, now: Instant) -> bool {
         self.supplies[subscriber].is_throttled(now)
     }
@@ -85,19 +86,8 @@ impl Demand {
 
     /// Returns whether the poll found work that was not expected, and how soon more work is due.
     pub(super) fn polled(&mut self, polled: &Polled, now: Instant) -> (bool, Duration) {
-        let backlogs = polled.queues.heads().filter(|head| head.queue.kind.is_backlog());
-        let with_backlog = Vec::from_iter(backlogs.map(|head| head.queue.subscriber));
-
-        for (subscriber, supply) in self.setup.subscribers.iter().zip(&mut self.supplies) {
+        for supply in &mut self.supplies {
             supply.forget_stored_throttle(polled.began_at);
-
-            if !with_backlog.contains(&subscriber.name.as_str()) {
-                supply.precedence.backlog_is_empty();
-            }
-            // Claims are rare during an outage, so none must be spent on a queue that has emptied.
-            if supply.has_outage() {
-                supply.due.clear();
-            }
         }
 
         let earlier = self.polled_heads.take().unwrap_or_default();
@@ -186,8 +176,7 @@ impl Demand {
                 continue;
             }
             takes_offer |= is_offered(index);
-            let mut rows_max =
-                supply.begin_claim(target - buffered + supply.skipped.min(AHEAD_ROWS_MAX), now);
+            let mut rows_max = supply.begin_claim(target - buffered);
             let Some((queue, from)) = supply.next_queue() else {
                 claims_max.insert(one.name.to_string(), rows_max);
                 continue;

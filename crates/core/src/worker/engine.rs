@@ -364,22 +364,31 @@ impl Engine {
     fn admit(&mut self, subscriber: usize, mut first: Option<DeliveryRow>, now: Instant) {
         while let Some(row) = first {
             let own = &self.setup.subscribers[subscriber];
-            match decide::before_handler(&self.setup, own, &row, &self.pauses, &self.registry) {
+            let decided =
+                decide::before_handler(&self.setup, own, &row, &self.pauses, &self.registry);
+
+            let decision = match decided {
+                Err(decision) => *decision,
                 Ok(message) if !own.coalesces(&row) => {
-                    return self.buffer.push(subscriber, row, message);
+                    self.buffer.push(subscriber, row, message);
+                    return self.demand.needs_handler(subscriber, now);
                 }
                 Ok(message) => match decide::rest_of_window(&self.setup, own, &row) {
                     Some(wait) if !self.coalescer.has_chosen(&row) => {
-                        first =
-                            self.finish(subscriber, &row, Transition::Gather { wait }.into(), now)
+                        Transition::Gather { wait }.into()
                     }
                     _ if self.coalescer.may_be_outdated(&row) => {
-                        return self.coalescer.add(subscriber, row, message);
+                        self.coalescer.add(subscriber, row, message);
+                        return self.demand.needs_handler(subscriber, now);
                     }
-                    _ => return self.buffer.push(subscriber, row, message),
+                    _ => {
+                        self.buffer.push(subscriber, row, message);
+                        return self.demand.needs_handler(subscriber, now);
+                    }
                 },
-                Err(decision) => first = self.finish(subscriber, &row, *decision, now),
-            }
+            };
+
+            first = self.finish(subscriber, &row, decision, now);
             self.demand.skipped(subscriber);
         }
     }

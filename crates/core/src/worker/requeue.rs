@@ -3,7 +3,7 @@
 use super::setup::Setup;
 use crate::error::Result;
 use crate::store::delivery::{NO_SUBSCRIBER, Original, Subscribers};
-use crate::store::{MessageFilter, Which};
+use crate::store::{MessageFilter, MessageRef};
 
 const PAGE: u32 = 500;
 /// A step ends after this many pages without such a message.
@@ -39,16 +39,15 @@ impl UnwantedMessages {
         {
             let page = admin.browse(filter).await?;
             let messages = page.messages.into_iter().map(|listed| listed.status);
-            let taken = Vec::from_iter(messages.filter(|message| all.has_taker(&message.topic)));
+            let taken = messages.filter(|message| all.has_taker(&message.topic));
+            let taken = Vec::from_iter(taken.filter_map(|message| MessageRef::of(&message)));
             empty_pages += u32::from(taken.is_empty());
 
             // The fan-out precedes the requeue, because a relay would read newer messages before these.
-            let originals = Vec::from_iter(
-                taken.iter().filter_map(|message| Some(Original::new(message.seq?, None))),
-            );
+            let originals = Vec::from_iter(taken.iter().map(|one| Original::new(one.seq, None)));
             setup.deliveries.fan_out(all, &originals).await?;
-            for message in taken {
-                admin.requeue(&Which::Id { id: message.id, source: Some(message.source) }).await?;
+            if !taken.is_empty() {
+                admin.requeue_listed(&taken).await?;
             }
 
             match page.next {

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::attempt::AttemptResult;
 use super::buffer::Job;
 use super::call::{Control, call};
+use super::order::SubscriberOrder;
 use super::setup::Setup;
 use super::subscriber::Subscriber;
 use super::suspects;
@@ -18,9 +19,6 @@ use crate::store::delivery::{DeliveryRow, Transition};
 
 /// A call that is still running this long after its timeout counts as hung.
 const HUNG_AFTER: Duration = Duration::from_secs(2);
-
-/// The most handler time that a subscriber yields to each other one, so that a long handler still gets its turns.
-const LEAD_MAX: Duration = Duration::from_secs(1);
 
 /// With write turns, the most messages that share a transaction. A quick handler can turn slow at any time, and
 /// this many of half a second each still end within the 5 s that drivers wait for the lock.
@@ -69,10 +67,6 @@ struct Share {
     runs: usize,
     /// How many of the runs are hung.
     hung: usize,
-    /// The id of the run that started last.
-    latest: u64,
-    /// How much more time its transactions have had than those of the subscriber that started last.
-    lead: Duration,
     /// How long its latest transaction took for each message.
     message_took: Duration,
 }
@@ -93,6 +87,7 @@ pub(super) struct Slots {
     runs: BTreeMap<u64, Run>,
     /// By subscriber.
     shares: Vec<Share>,
+    order: SubscriberOrder,
     last: u64,
     /// The id of a suspect's run, until another run starts beside it.
     alone: Option<u64>,
@@ -110,6 +105,7 @@ impl Slots {
             setup: Arc::clone(setup),
             runs: BTreeMap::new(),
             shares: vec![Share::default(); setup.subscribers.len()],
+            order: SubscriberOrder::new(setup.subscribers.len()),
             last: 0,
             alone: None,
             turn: None,
@@ -245,8 +241,6 @@ impl Slots {
         idle.min(self.setup.concurrency.div_ceil(4))
     }
 
-    /// Picks the waiting subscriber with the fewest running handlers. Subscribers with as many share the time,
-    /// so a quick one runs many times for each turn of a slow one.
     fn next_with(&self, shares: &[Share], is_waiting: impl Fn(usize) -> bool) -> Option<usize> {
         let transactions = self.transactions(shares);
         let may_start = |index: &usize| {
@@ -256,9 +250,8 @@ impl Slots {
                 && (!one.holds_transaction()
                     || transactions.free > self.kept_from(one, runs, &transactions))
         };
-        (0..shares.len())
-            .filter(may_start)
-            .min_by_key(|index| (shares[*index].runs, shares[*index].lead, shares[*index].latest))
+
+        self.order.next((0..shares.len()).filter(may_start), |index| shares[index].runs)
     }
 
     /// How many of the free slots each of the waiting subscribers would get.
@@ -307,9 +300,8 @@ impl Slots {
         self.last += 1;
         let (id, subscriber) = (self.last, run.subscriber);
         self.shares[subscriber].runs += 1;
-        self.shares[subscriber].latest = id;
-        let lead = self.shares[subscriber].lead;
-        self.shares.iter_mut().for_each(|share| share.lead = share.lead.saturating_sub(lead));
+        self.order.started(subscriber);
+
         let suspect = run.jobs.first().map(|job| &job.row).filter(|row| suspects::is_suspect(row));
         self.alone = suspect.filter(|_| self.runs.is_empty()).map(|_| id);
         let suspicion =
@@ -335,9 +327,8 @@ impl Slots {
         let share = &mut self.shares[run.subscriber];
         share.runs -= 1;
         if self.setup.subscribers[run.subscriber].holds_transaction() {
-            // Even an instant handler must use up its turn.
-            let took = (now - run.started_at).max(Duration::from_millis(1));
-            share.lead = (share.lead + took).min(LEAD_MAX);
+            let took = now - run.started_at;
+            self.order.charge(run.subscriber, took);
             share.message_took = took / u32::try_from(run.jobs.len().max(1)).unwrap_or(u32::MAX);
         }
         if run.is_hung(&self.setup, now) {

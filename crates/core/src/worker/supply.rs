@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::attempt::AttemptResult;
 use super::buffer::STARTS_WITHIN;
-use super::precedence::Precedence;
+use super::order::{Ending, Work, WorkOrder};
 use super::setup::Setup;
 use super::slots::Run;
 use crate::backoff::Backoff;
@@ -18,9 +18,15 @@ use crate::time::Timestamp;
 /// Quick handlers get deliveries claimed ahead, enough to keep them busy for this long.
 pub(super) const AHEAD: Duration = Duration::from_millis(100);
 
+/// The most deliveries that one subscriber claims ahead.
+pub(super) const AHEAD_ROWS_MAX: usize = 500;
+
 /// The delays between the attempts of a subscriber whose handlers cannot start.
 const UNAVAILABLE: Backoff =
     Backoff { first: Duration::from_millis(200), max: Duration::from_secs(5) };
+
+/// A handler that cannot start slows its whole subscriber down for about this long.
+const UNAVAILABLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// A throttle that this worker begins is stored, and so shows in polls, within this time.
 const STORED_WITHIN: Duration = Duration::from_secs(2);
@@ -33,7 +39,7 @@ pub(super) struct Supply {
     pub(super) position: Timestamp,
     /// How many deliveries since the last claim needed no handler.
     pub(super) skipped: usize,
-    pub(super) precedence: Precedence,
+    order: WorkOrder,
     /// When a handler last ended, and a moving average of the handlers' durations.
     pace: Option<(Instant, Duration)>,
     outage: Option<Outage>,
@@ -61,12 +67,9 @@ impl Supply {
     }
 
     /// The due queue to claim from, and the time of its first delivery.
-    pub(super) fn next_queue(&self) -> Option<(String, Timestamp)> {
-        let goes_last = |queue: &str| {
-            Queue::parse(queue).kind.is_backlog() && self.precedence.favours_retries()
-        };
-        let (queue, from) = self.due.iter().min_by_key(|(queue, at)| (goes_last(queue), **at))?;
-        Some((queue.clone(), *from))
+    pub(super) fn next_queue(&mut self) -> Option<(String, Timestamp)> {
+        let due = self.due.iter().map(|(name, at)| (Work::of(&Queue::parse(name).kind), *at, name));
+        self.order.choose(due).map(|(name, at)| (name.clone(), at))
     }
 
     pub(super) fn may_claim(&self, now: Instant) -> bool {
@@ -74,12 +77,17 @@ impl Supply {
     }
 
     /// Notes a claim for this many free places, and returns how many deliveries it should ask for.
-    pub(super) fn begin_claim(&mut self, places: usize, now: Instant) -> usize {
-        self.skipped = 0;
-        let Some(outage) = &mut self.outage else { return places };
-        outage.next_attempt = now + UNAVAILABLE.wait_with_jitter(outage.failures);
-        // One delivery is enough to learn whether the outage is over.
-        1
+    pub(super) fn begin_claim(&mut self, places: usize) -> usize {
+        // One handler is enough to learn whether an outage is over.
+        let places = if self.has_outage() { 1 } else { places };
+        places + std::mem::take(&mut self.skipped).min(AHEAD_ROWS_MAX)
+    }
+
+    /// Notes that a claimed delivery needs a handler. During an outage, only such a delivery delays the next claim.
+    pub(super) fn needs_handler(&mut self, now: Instant) {
+        if let Some(outage) = &mut self.outage {
+            outage.next_attempt = now + UNAVAILABLE.wait_with_jitter(outage.failures);
+        }
     }
 
     pub(super) fn has_outage(&self) -> bool {
@@ -108,7 +116,8 @@ impl Supply {
         result: &AttemptResult,
         now: Instant,
     ) {
-        self.precedence.handler_ended(run, result, now);
+        let work = run.jobs.iter().map(|job| Work::of(&job.row.queue_kind())).min();
+        self.order.ended(work.unwrap_or(Work::Backlog), ending(result), run.started_at, now);
 
         let took = now - run.started_at;
         // The old average is capped, or one long handler would slow down many short ones after it.
@@ -142,5 +151,14 @@ impl Supply {
                 }
             }
         }
+    }
+}
+
+fn ending(result: &AttemptResult) -> Ending {
+    match result {
+        AttemptResult::Applied | AttemptResult::Duplicate => Ending::Success,
+        AttemptResult::Throttled(_, wait) => Ending::Pause(*wait),
+        AttemptResult::Unavailable(_) | AttemptResult::Stuck(_) => Ending::Pause(UNAVAILABLE_PAUSE),
+        _ => Ending::Failure,
     }
 }

@@ -302,22 +302,20 @@ fn is_in_window(facts: &Facts<'_>, row: &Row, at: Moment) -> bool {
 fn is_slowed(facts: &Facts<'_>, subscriber: &str, at: Moment) -> bool {
     let is_earlier = |call: &&Call| call.span.start < at && call.job.subscriber == subscriber;
     let calls = Vec::from_iter(facts.ledger.calls.iter().filter(is_earlier));
-    let was_followed = |call: &Call| {
-        calls.iter().any(|next| {
-            next.process == call.process && next.span.start > call.span.end && next.span.end < at
-        })
+
+    // The worker starts one handler after each wait, until one of them has ended.
+    let awaits_probe = |call: &Call| {
+        let is_later =
+            |next: &&&Call| next.process == call.process && next.span.start > call.span.end;
+        let first_end = calls.iter().filter(is_later).map(|next| next.span.end).min();
+        first_end.is_some_and(|end| at <= end)
     };
 
     calls.iter().any(|call| {
         let wait = match call.conduct {
             Conduct::Throttles => facts.world.beats(RETRY_AFTER) + SECOND,
-            Conduct::Unavailable | Conduct::Stuck if was_followed(call) => SLOWDOWN,
-            // The worker tries one delivery after each wait, and that one may be paused or skipped.
-            Conduct::Unavailable | Conduct::Stuck => {
-                let resumed =
-                    facts.ledger.pauses.iter().map(|(_, pause)| pause.end).filter(|end| *end < at);
-                resumed.max().unwrap_or_default().saturating_sub(call.span.end) + SLOWDOWN * 12
-            }
+            Conduct::Unavailable | Conduct::Stuck if awaits_probe(call) => return true,
+            Conduct::Unavailable | Conduct::Stuck => SLOWDOWN,
             // Only a stopping application abandons a call. This one goes on to claim the same deliveries again.
             Conduct::Abandons if call.kept_claim => SECOND,
             _ => return false,

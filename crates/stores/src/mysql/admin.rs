@@ -82,6 +82,10 @@ impl OutboxAdmin for MySqlStore {
         quarantine::apply(self, which, Action::Requeue).await
     }
 
+    async fn requeue_listed(&self, messages: &[MessageRef]) -> Result<()> {
+        quarantine::requeue_listed(self, messages).await
+    }
+
     async fn discard(&self, which: &Which) -> Result<RepairResult> {
         quarantine::apply(self, which, Action::Discard).await
     }

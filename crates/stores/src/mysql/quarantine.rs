@@ -1,7 +1,7 @@
 //! Requeues and discards quarantined messages, one page per transaction.
 
 use sendoff_core::Result;
-use sendoff_core::store::{RepairResult, Which};
+use sendoff_core::store::{MessageRef, RepairResult, Which};
 
 use super::connection::{last, retry_conflicts};
 use super::executor::Row;
@@ -42,6 +42,21 @@ pub(super) async fn apply(
         total.messages += page.messages;
         total.released += page.released;
     }
+}
+
+pub(super) async fn requeue_listed(store: &MySqlStore, messages: &[MessageRef]) -> Result<()> {
+    if messages.is_empty() {
+        return Ok(());
+    }
+
+    let seqs = Vec::from_iter(messages.iter().map(|message| message.seq));
+    let select = sql::admin::quarantined_among(&seqs);
+    let rows = store.admin.get(Action::Requeue.operation()).await?.rows(select).await?;
+
+    if !rows.is_empty() {
+        retry_conflicts(|| page(store, &rows, Action::Requeue)).await?;
+    }
+    Ok(())
 }
 
 async fn page(store: &MySqlStore, rows: &[Row], action: Action) -> Result<RepairResult> {

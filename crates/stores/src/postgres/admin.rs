@@ -127,18 +127,14 @@ impl OutboxAdmin for PostgresStore {
     }
 
     async fn requeue(&self, which: &Which) -> Result<RepairResult> {
-        const OPERATION: &str = "requeueing messages";
-        let requeued = async {
-            let checkout = self.admin.checkout(OPERATION).await?;
-            let statement = Prepared::Whole(Whole::new(checkout.schema().sql(sql::REQUEUE)));
-            let (id, source, reason) = chosen(which);
-            let params: [&(dyn ToSql + Sync); 3] = [&id, &source, &reason];
-            let requeued = checkout.autocommit(statement.execute(checkout.client(), &params)).await;
-            let messages = requeued.map_err(|error| checkout.failed(error))?;
-            checkout.keep();
-            Ok(RepairResult { messages, released: 0 })
-        };
-        self.admin.bounded(OPERATION, requeued).await
+        let (id, source, reason) = chosen(which);
+        let messages = self.run_requeue(sql::REQUEUE, &[&id, &source, &reason]).await?;
+        Ok(RepairResult { messages, released: 0 })
+    }
+
+    async fn requeue_listed(&self, messages: &[MessageRef]) -> Result<()> {
+        let seqs = Vec::from_iter(messages.iter().map(|message| message.seq));
+        self.run_requeue(sql::REQUEUE_LISTED, &[&seqs]).await.map(drop)
     }
 
     async fn discard(&self, which: &Which) -> Result<RepairResult> {
@@ -157,6 +153,21 @@ impl OutboxAdmin for PostgresStore {
 }
 
 impl PostgresStore {
+    /// Returns the number of requeued messages.
+    async fn run_requeue(&self, text: &'static str, params: &[&(dyn ToSql + Sync)]) -> Result<u64> {
+        const OPERATION: &str = "requeueing messages";
+
+        let requeued = async {
+            let checkout = self.admin.checkout(OPERATION).await?;
+            let statement = Prepared::Whole(Whole::new(checkout.schema().sql(text)));
+            let requeued = checkout.autocommit(statement.execute(checkout.client(), params)).await;
+            let messages = requeued.map_err(|error| checkout.failed(error))?;
+            checkout.keep();
+            Ok(messages)
+        };
+        self.admin.bounded(OPERATION, requeued).await
+    }
+
     pub(super) async fn read(
         &self,
         operation: &'static str,

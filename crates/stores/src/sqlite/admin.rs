@@ -127,6 +127,13 @@ impl OutboxAdmin for SqliteStore {
         self.change_quarantined("requeueing messages", which, Action::Requeue).await
     }
 
+    async fn requeue_listed(&self, messages: &[MessageRef]) -> Result<()> {
+        let seqs = Vec::from_iter(messages.iter().map(|message| message.seq));
+        self.writes
+            .run("requeueing messages", move |session| quarantine::requeue_listed(session, &seqs))
+            .await
+    }
+
     async fn discard(&self, which: &Which) -> Result<RepairResult> {
         self.change_quarantined("discarding messages", which, Action::Discard).await
     }

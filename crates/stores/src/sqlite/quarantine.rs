@@ -55,6 +55,18 @@ pub(super) fn page(
     })
 }
 
+pub(super) fn requeue_listed(session: &Session<'_>, seqs: &[i64]) -> Result<(), Failure> {
+    session.write(|tx| {
+        let now = Session::now(tx)?;
+        let mut requeue = tx.prepare_cached(sql::REQUEUE)?;
+
+        for seq in seqs {
+            requeue.execute((seq, now))?;
+        }
+        Ok(())
+    })
+}
+
 /// A row's seq and key. The key is bytes, since another program may have stored invalid UTF-8.
 type Selected = (i64, Option<Vec<u8>>);
 

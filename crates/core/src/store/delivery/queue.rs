@@ -28,6 +28,8 @@ pub(crate) enum QueueKind {
     Window,
     /// They wait for the end of an operator's pause, which may have ended already.
     Paused(PauseScope),
+    /// Like `Paused`, for those that have had a turn. Workers up to 0.1.6 move these to `Paused`.
+    PausedRetry(PauseScope),
     /// Their handlers asked that the whole subscriber wait until this queue is due.
     Throttled { until_ms: u64 },
     /// They wait for any version of the subscriber but the one with these topics.
@@ -49,12 +51,33 @@ impl QueueKind {
         Self::OtherVersions { topics_hash: prefixed::hash(&topics).cast_unsigned() }
     }
 
-    /// Whether its deliveries wait for their first attempt, and have never been set aside.
+    /// Whether its deliveries wait for their first turn.
     pub(crate) fn is_backlog(&self) -> bool {
-        matches!(self, Self::Main | Self::Window)
+        matches!(self, Self::Main | Self::Window | Self::Paused(_))
+    }
+
+    /// The queue in which a delivery of this one waits for a pause to end.
+    pub(crate) fn paused(&self, scope: PauseScope) -> Self {
+        if self.is_backlog() { Self::Paused(scope) } else { Self::PausedRetry(scope) }
+    }
+
+    /// The queue in which a delivery of this one passes the backlog. A delivery never leaves
+    /// `Window` that way, because it would wait for further updates again.
+    pub(crate) fn ahead_of_backlog(self) -> Option<Self> {
+        match self {
+            Self::Main => Some(Self::Retry),
+            Self::Paused(scope) => Some(Self::PausedRetry(scope)),
+            _ => None,
+        }
     }
 
     fn parse(text: &str) -> Option<Self> {
+        if let Some(Some(ParkedFor::Pause(scope))) =
+            text.strip_prefix("retry ").map(ParkedFor::parse)
+        {
+            return Some(Self::PausedRetry(scope));
+        }
+
         Some(match text.split_once(':') {
             None if text == "retry" => Self::Retry,
             None if text == "window" => Self::Window,
@@ -83,7 +106,10 @@ impl<'a> Queue<'a> {
     }
 
     pub(crate) fn pause(&self) -> Option<&PauseScope> {
-        if let QueueKind::Paused(scope) = &self.kind { Some(scope) } else { None }
+        match &self.kind {
+            QueueKind::Paused(scope) | QueueKind::PausedRetry(scope) => Some(scope),
+            _ => None,
+        }
     }
 
     pub(crate) fn is_paused(&self, pauses: &[PauseScope]) -> bool {
@@ -99,6 +125,9 @@ impl fmt::Display for Queue<'_> {
             QueueKind::Retry => f.write_str(" retry"),
             QueueKind::Window => f.write_str(" window"),
             QueueKind::Paused(scope) => write!(f, " {}", ParkedFor::Pause(scope.clone()).mark()),
+            QueueKind::PausedRetry(scope) => {
+                write!(f, " retry {}", ParkedFor::Pause(scope.clone()).mark())
+            }
             QueueKind::Throttled { until_ms } => write!(f, " throttle:{until_ms}"),
             QueueKind::OtherVersions { topics_hash } => write!(f, " topics:{topics_hash:x}"),
         }
@@ -169,8 +198,11 @@ mod tests {
                 ("billing", name, &kind)
             );
         }
-        let kind = QueueKind::Paused(PauseScope::Key("a topics:1 throttle:2".to_owned()));
-        let paused = Queue { subscriber: "billing", kind };
-        assert_eq!(Queue::parse(&paused.to_string()), paused);
+
+        let scope = PauseScope::Key("retry a topics:1 throttle:2".to_owned());
+        for kind in [QueueKind::Paused(scope.clone()), QueueKind::PausedRetry(scope)] {
+            let paused = Queue { subscriber: "billing", kind };
+            assert_eq!(Queue::parse(&paused.to_string()), paused);
+        }
     }
 }

@@ -97,6 +97,14 @@ pub(in crate::mysql) fn quarantined(keys: Keys, which: &Which, after: i64, limit
     )
 }
 
+/// The seqs and lanes of the quarantined rows among these.
+pub(in crate::mysql) fn quarantined_among(seqs: &[i64]) -> String {
+    format!(
+        "SELECT o.seq, o.lane FROM {BY_SEQ} WHERE o.seq IN ({}) AND quarantined_at IS NOT NULL ORDER BY o.seq",
+        list(seqs)
+    )
+}
+
 /// A requeued row stays its key's blocker, and its retry time makes fetches find it.
 /// The last statement's count is the number requeued. A row that an operator quarantined blocked
 /// nothing: it keeps its key's order again, or is delayed again if it is not due yet.

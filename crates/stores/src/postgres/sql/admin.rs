@@ -60,6 +60,13 @@ macro_rules! chosen {
 pub(in crate::postgres) const REQUEUE: &str =
     concat!("UPDATE sendoff.outbox o SET ", requeued!(), " WHERE ", chosen!());
 
+/// Requeues the quarantined rows among the seqs $1.
+pub(in crate::postgres) const REQUEUE_LISTED: &str = concat!(
+    "UPDATE sendoff.outbox o SET ",
+    requeued!(),
+    " WHERE o.seq = ANY ($1::bigint[]) AND o.quarantined_at IS NOT NULL"
+);
+
 /// Returns the lane and key of each deleted row.
 pub(in crate::postgres) const DISCARD: &str =
     concat!("DELETE FROM sendoff.outbox o WHERE ", chosen!(), " RETURNING o.lane, o.key");

@@ -295,7 +295,7 @@ mod tail;
 pub(super) mod wal;
 pub(super) mod wal_waits;
 
-pub(super) use admin::{COUNT_STUCK, DISCARD, FIND, HOLDERS, QUARANTINED, REQUEUE};
+pub(super) use admin::{COUNT_STUCK, DISCARD, FIND, HOLDERS, QUARANTINED, REQUEUE, REQUEUE_LISTED};
 pub(super) use backlog::BACKLOG;
 pub(super) use barrier::*;
 pub(super) use browse::{ACTIVITY, BY_INDEX, QUARANTINE_GROUPS};

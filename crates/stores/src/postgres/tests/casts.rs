@@ -55,6 +55,7 @@ fn every_parameter_has_a_cast() {
         ("resend", sql::RESEND),
         ("retention_write", sql::RETENTION_WRITE),
         ("requeue", sql::REQUEUE),
+        ("requeue_listed", sql::REQUEUE_LISTED),
         ("roles_rights", sql::ROLES_RIGHTS),
         ("schema_changed", sql::SCHEMA_CHANGED),
         ("schema_missing", sql::SCHEMA_MISSING),

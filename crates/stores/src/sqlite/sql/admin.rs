@@ -102,6 +102,6 @@ pub(in crate::sqlite) const REQUEUE: &str = "UPDATE sendoff_outbox
     SET quarantined_at = NULL, quarantine_reason = NULL, attempts = 0,
         retry_at = CASE WHEN due_at > ?2 AND quarantine_reason = 'operator' THEN NULL ELSE ?2 END,
         holds = holds OR quarantine_reason IS 'operator'
-    WHERE seq = ?1";
+    WHERE seq = ?1 AND quarantined_at IS NOT NULL";
 
 pub(in crate::sqlite) const DISCARD: &str = "DELETE FROM sendoff_outbox WHERE seq = ?1";
