@@ -110,7 +110,7 @@ async fn a_retry_goes_before_a_backlog_that_was_paused() {
     // The retry becomes due either during the pause or after it.
     for wait in [SECOND * 5, SECOND * 14] {
         let shop = with_backlog("old").await;
-        let email = shop.email(async move |shop, _, _| {
+        let email = shop.email(move |shop, _, _| async move {
             if shop.calls() == "old/1" {
                 shop.memory.pause(&PauseScope::Target("email".to_owned()), "").await?;
                 return Err(HandlerError::retry_after(wait));
@@ -135,7 +135,7 @@ async fn refused_messages_go_before_the_backlog_however_many_pauses_an_outage_ta
     for pauses in 1..=4 {
         let shop = with_backlog("old").await;
         let recovers_at = Instant::now() + SECOND * 6 * pauses - SECOND * 3;
-        let email = shop.email(async move |_, _, _| {
+        let email = shop.email(move |_, _, _| async move {
             sleep(SECOND / 100).await;
             match Instant::now() < recovers_at {
                 true => Err(HandlerError::unavailable("rate limit", SECOND * 6)),

@@ -107,7 +107,7 @@ fn every_option_of_a_subscriber_is_drawn() {
     ));
     assert_drawn::<Setting>(methods(&read("crates/core/src/worker/subscriber.rs"), "pub fn "));
 
-    let source = read("crates/core/src/worker/handler.rs");
+    let source = read("crates/core/src/worker/handlers/handler.rs");
     let declared = methods(between(&source, "pub trait Handler", "\n}"), "    fn ");
 
     // Write turns are no option, and follow the wall clock. `sqlite_writes` in the stores' tests covers them.
@@ -118,7 +118,7 @@ fn every_option_of_a_subscriber_is_drawn() {
 fn every_result_of_a_handler_is_drawn() {
     assert_drawn::<Conduct>(first_column("docs/reference/worker-protocol.md", "| `outcome` |"));
 
-    let source = read("crates/core/src/worker/handler.rs");
+    let source = read("crates/core/src/worker/handlers/handler.rs");
     let lines = between(&source, "pub enum Outcome {", "\n}").lines().map(str::trim);
     let variants = lines.filter(|line| line.starts_with(char::is_uppercase));
     assert_drawn::<Conduct>(variants.filter_map(|line| line.split(['(', ',', ' ']).next()));

@@ -37,9 +37,11 @@ impl Handled {
     }
 }
 
+/// No relay has run, so the message is also still in the outbox, under its own topic.
 async fn retry(store: &Store, id: &str) {
     let found = store.admin().find(id, None).await.unwrap();
-    let messages = Vec::from_iter(found.iter().filter_map(MessageRef::of));
+    let deliveries = found.iter().filter(|status| status.topic != "mail");
+    let messages = Vec::from_iter(deliveries.filter_map(MessageRef::of));
 
     let result = store.admin().act(MessageAction::Retry, &messages, Duration::ZERO).await.unwrap();
     assert_eq!(result.outcomes, [ActionOutcome::Done]);

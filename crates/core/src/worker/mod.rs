@@ -5,52 +5,15 @@
 //! transaction also records the message in the inbox, so its writes are applied once. A handler that calls
 //! another service can run [without a transaction](Subscriber::without_transaction).
 
-mod aborts;
-mod attempt;
-mod buffer;
-mod call;
-mod cancellations;
-mod coalesce;
-mod context;
-mod decide;
-mod demand;
-mod deploys;
+mod admin;
 mod engine;
-mod expiry;
-mod handler;
-mod heartbeat;
-mod hung;
-mod idle;
-mod in_process;
+mod handlers;
 mod intake;
-mod intake_state;
-mod members;
-mod message_status;
-mod newer;
-mod order;
-mod poll;
-mod queue_warnings;
-mod register;
-mod registry;
-mod relay;
-mod requeue;
-mod results;
-mod revive;
-mod role;
+mod quarantine;
 mod setup;
-mod slots;
-mod slow;
 mod subscriber;
-mod supply;
-mod suspects;
 mod ticks;
-#[cfg(feature = "opentelemetry")]
-mod trace;
-mod undecodable;
-mod upgrade;
-mod values;
-mod watch;
-mod write_turns;
+mod upkeep;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,20 +21,21 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
-pub use context::in_context;
-pub use handler::{Delivery, Handler, Outcome};
-pub use idle::has_work;
-pub use in_process::Completion;
-pub use message_status::{count_messages, list_messages, message_details, message_status};
-pub use registry::{remove_subscriber, remove_subscriber_with, subscribers};
+pub use admin::idle::has_work;
+pub use admin::message_status::{count_messages, list_messages, message_details, message_status};
+pub use admin::registry::{remove_subscriber, remove_subscriber_with, subscribers};
+pub use handlers::context::in_context;
+pub use handlers::handler::{Delivery, Handler, Outcome};
+pub use handlers::in_process::Completion;
+#[doc(hidden)]
+pub use handlers::values::without_message_values;
+pub use handlers::values::without_values;
 pub use subscriber::Subscriber;
 pub use ticks::{run_now, run_tick};
-#[doc(hidden)]
-pub use values::without_message_values;
-pub use values::without_values;
 
-use self::handler::Around;
+use self::handlers::handler::Around;
 use self::setup::Setup;
+use self::upkeep::{register, relay};
 use crate::backend::Store;
 use crate::consumer::Handling;
 pub use crate::consumer::Isolation;

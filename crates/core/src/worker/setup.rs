@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify, Semaphore};
 
-use super::cancellations::Cancellations;
-use super::handler::Around;
-use super::intake_state::Intake;
+use super::handlers::cancellations::Cancellations;
+use super::handlers::handler::Around;
+use super::handlers::write_turns::WriteTurns;
+use super::intake::state::Intake;
 use super::subscriber::Subscriber;
-use super::write_turns::WriteTurns;
 use crate::backend::Store;
 use crate::error::{Error, Result};
 use crate::message::TopicPattern;

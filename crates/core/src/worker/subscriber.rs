@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 
-use super::handler::{Delivery, Handler};
-use super::in_process::{Completion, InProcess};
+use super::handlers::handler::{Delivery, Handler};
+use super::handlers::in_process::{Completion, InProcess};
 use crate::backoff::Backoff;
 use crate::consumer::{HandlerError, Isolation, Step, Subscription};
 use crate::error::{Error, Result};

@@ -1,0 +1,255 @@
+//! Decides what to claim: enough for the free handlers, and a moment's work more for quick ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::attempt::AttemptResult;
+use super::buffer::Buffer;
+use super::coalesce::Coalescer;
+use super::poll::Polled;
+use super::results::Results;
+use super::slots::{Run, Slots};
+use super::supply::{AHEAD, AHEAD_ROWS_MAX, Supply};
+use crate::store::delivery::{DeliveryRow, Exchange, FanOut, Queue, QueueKind, Want};
+use crate::time::Timestamp;
+use crate::worker::setup::Setup;
+
+/// Successors overtake other keys' ready deliveries. A smaller claim would save too little for that.
+const SUCCESSORS_FROM: usize = 8;
+
+pub(super) struct Demand {
+    setup: Arc<Setup>,
+    /// By subscriber.
+    supplies: Vec<Supply>,
+    /// When the first delivery of each due queue became due, as of the last poll. `None` before the first
+    /// poll, when it is not known yet which subscribers are throttled.
+    polled_heads: Option<BTreeSet<Timestamp>>,
+}
+
+impl Demand {
+    pub(super) fn new(setup: &Arc<Setup>) -> Self {
+        let supplies = setup.subscribers.iter().map(|_| Supply::default()).collect();
+        Self { setup: Arc::clone(setup), supplies, polled_heads: None }
+    }
+
+    /// Notes that the subscriber's main queue may have a new due delivery.
+    pub(super) fn expect(&mut self, name: &str) {
+        if let Some(supply) = self.setup.index_of(name).map(|index| &mut self.supplies[index])
+            && !supply.due.contains_key(name)
+        {
+            supply.due.insert(name.to_owned(), supply.position);
+        }
+    }
+
+    /// Notes that the end of a claim may make another delivery of its line due.
+    pub(super) fn expect_successor(&mut self, subscriber: usize, row: &DeliveryRow) {
+        self.expect(&row.subscriber);
+
+        // Deliveries that were requeued together share their queue.
+        if row.behind > 0 && row.queue_kind() == QueueKind::Retry {
+            self.supplies[subscriber].due.entry(row.queue.clone()).or_insert(row.run_at);
+        }
+    }
+
+    pub(super) fn skipped(&mut self, subscriber: usize) {
+        self.supplies[subscriber].skipped += 1;
+    }
+
+    pub(super) fn needs_handler(&mut self, subscriber: usize, now: Instant) {
+        self.supplies[subscriber].needs_handler(now);
+    }
+
+    pub(super) fn is_throttled(&self, subscriber: usize, now: Instant) -> bool {
+        self.supplies[subscriber].is_throttled(now)
+    }
+
+    /// Whether the subscriber may have a due delivery, and is free to claim it.
+    pub(super) fn may_claim(&self, subscriber: usize, now: Instant) -> bool {
+        let supply = &self.supplies[subscriber];
+        supply.may_claim(now) && !supply.due.is_empty()
+    }
+
+    pub(super) fn has_due(&self) -> bool {
+        self.supplies.iter().any(|supply| !supply.due.is_empty())
+    }
+
+    pub(super) fn outages(&self) -> usize {
+        self.supplies.iter().filter(|supply| supply.has_outage()).count()
+    }
+
+    pub(super) fn handler_ended(&mut self, run: &Run, result: &AttemptResult, now: Instant) {
+        self.supplies[run.subscriber].handler_ended(&self.setup, run, result, now);
+    }
+
+    /// Returns whether the poll found work that was not expected, and how soon more work is due.
+    pub(super) fn polled(&mut self, polled: &Polled, now: Instant) -> (bool, Duration) {
+        for supply in &mut self.supplies {
+            supply.forget_stored_throttle(polled.began_at);
+        }
+
+        let earlier = self.polled_heads.take().unwrap_or_default();
+        let heads = self.polled_heads.insert(BTreeSet::new());
+        let (mut is_news, mut next) = (false, Duration::MAX);
+        for head in polled.queues.heads() {
+            let Some(index) = self.setup.index_of(head.queue.subscriber) else { continue };
+            let (own, supply) = (&self.setup.subscribers[index], &mut self.supplies[index]);
+            let mut registered =
+                polled.registry.topics.get(own.name.as_str()).into_iter().flatten();
+            let is_for_others = registered
+                .any(|topic| !self.setup.registered_topics(own).contains(topic))
+                && head.queue.kind == QueueKind::for_versions_other_than(&own.topics);
+            if is_for_others || head.queue.is_paused(&polled.queues.pauses) {
+                supply.due.remove(head.name);
+            } else if head.due_in.is_zero() {
+                let was_expected = supply.due.insert(head.name.to_owned(), head.due_at).is_some();
+                // A locked delivery shows in every poll, and must not keep the polls quick.
+                is_news |= !was_expected && !earlier.contains(&head.due_at);
+                heads.insert(head.due_at);
+            } else {
+                next = next.min(head.due_in);
+                if head.throttles() {
+                    supply.throttle(now + head.due_in);
+                    // Nothing is claimed until then, and the backlog must not get in before the next poll.
+                    supply.due.insert(head.name.to_owned(), head.due_at);
+                }
+            }
+        }
+        (is_news, next)
+    }
+
+    /// Returns the claims of the next exchange. They include the `offered` fan-out if a handler has room for it.
+    pub(super) fn plan(
+        &mut self,
+        slots: &Slots,
+        buffer: &mut Buffer,
+        coalescer: &Coalescer,
+        results: &Results,
+        offered: Option<FanOut>,
+        now: Instant,
+    ) -> Exchange {
+        let mut plan = Exchange::default();
+        if self.polled_heads.is_none() {
+            return plan;
+        }
+        let subscribers = &self.setup.subscribers;
+        let is_offered = |index: usize| {
+            offered
+                .as_ref()
+                .is_some_and(|new| new_deliveries(new, subscribers[index].name.as_str()) > 0)
+        };
+        let has_work = Vec::from_iter(self.supplies.iter().enumerate().map(|(index, supply)| {
+            supply.may_claim(now)
+                && (!supply.due.is_empty() || is_offered(index) || coalescer.len(index) > 0)
+        }));
+        let free = slots.free_for(|index| has_work[index]);
+        let ahead = if results.has_room() {
+            self.calls_ahead(&free, slots, now)
+        } else {
+            vec![0; free.len()]
+        };
+        let claiming_ahead = (0..ahead.len())
+            .filter(|index| ahead[*index] > 0 && subscribers[*index].holds_transaction());
+        let busiest = claiming_ahead.map(|index| slots.of(index)).max();
+        let (mut claims_max, mut takes_offer) = (BTreeMap::new(), false);
+        for (index, (one, supply)) in subscribers.iter().zip(&mut self.supplies).enumerate() {
+            let (running, buffered, per_call) =
+                (slots.of(index), buffer.len(index) + coalescer.len(index), slots.batch_max(index));
+            let rows_ahead = (ahead[index] * per_call).min(AHEAD_ROWS_MAX);
+            // Only transactions get several deliveries of a line at once. A call leaves no inbox record, so
+            // a crash would repeat the call after its successor.
+            if buffered * 2 < rows_ahead && one.holds_transaction() && !one.is_latest {
+                plan.wants.extend(buffer.refills(
+                    index,
+                    self.setup.concurrency,
+                    ahead[index].min(AHEAD_ROWS_MAX),
+                ));
+            }
+            // A subscriber that claims ahead leaves no slot free. So a subscriber with fewer running
+            // handlers claims for one call, which gets the next slot.
+            let is_owed_a_slot =
+                one.holds_transaction() && busiest > Some(running) && running < slots.limit(index);
+            let target = free[index].max(is_owed_a_slot.into()) * per_call + rows_ahead;
+            // A claim is worth an exchange of its own only once half the buffer is used.
+            let refill_below = if results.is_due(now) { target } else { target.div_ceil(2) };
+            if !has_work[index] || buffered >= refill_below {
+                continue;
+            }
+            takes_offer |= is_offered(index);
+            let mut rows_max = supply.begin_claim(target - buffered);
+            let Some((queue, from)) = supply.next_queue() else {
+                claims_max.insert(one.name.to_string(), rows_max);
+                continue;
+            };
+            if rows_max >= SUCCESSORS_FROM {
+                let lines = Vec::from_iter(results.lines_to_continue(index).take(rows_max));
+                rows_max -= lines.len();
+                plan.successors.extend(lines);
+            }
+            if rows_max > 0 {
+                supply.due.remove(&queue);
+                plan.wants.push(Want::Ready { queue, from, rows_max });
+            }
+        }
+        plan.fan_out = offered.filter(|_| takes_offer).map(|new| FanOut { claims_max, ..new });
+        plan
+    }
+
+    /// By subscriber, how many calls to claim for beyond its free handlers.
+    fn calls_ahead(&self, free: &[usize], slots: &Slots, now: Instant) -> Vec<usize> {
+        let mut handlers = free.to_vec();
+        for run in slots.runs().rev().take_while(|run| now < run.started_at + AHEAD) {
+            handlers[run.subscriber] += 1;
+        }
+        handlers
+            .into_iter()
+            .zip(&self.supplies)
+            .map(|(handlers, supply)| supply.ahead(handlers, now))
+            .collect()
+    }
+
+    /// Advances the queues, and keeps reading those that the exchange did not exhaust.
+    pub(super) fn claimed(&mut self, exchange: &Exchange, rows: &[DeliveryRow]) {
+        let is_refilled = |own| {
+            exchange
+                .wants
+                .iter()
+                .any(|want| matches!(want, Want::Behind { line, .. } if *line == own))
+        };
+        let was_ready = |row: &DeliveryRow| {
+            row.line.is_none_or(|line| !exchange.successors.contains(&line) && !is_refilled(line))
+        };
+        for want in &exchange.wants {
+            let Want::Ready { queue: name, rows_max, .. } = want else { continue };
+            let queue = Queue::parse(name);
+            let Some(index) = self.setup.index_of(queue.subscriber) else { continue };
+            let rows =
+                Vec::from_iter(rows.iter().filter(|row| row.queue == *name && was_ready(row)));
+            let Some(last) = rows.iter().map(|row| row.run_at).max() else { continue };
+            let supply = &mut self.supplies[index];
+            if queue.kind == QueueKind::Main {
+                supply.position = last;
+            }
+            let bytes: usize = rows.iter().map(|row| row.body.len() + row.headers.len()).sum();
+            if rows.len() >= *rows_max
+                || bytes >= exchange.bytes_max
+                || supply.due.contains_key(name)
+            {
+                supply.due.insert(name.clone(), last);
+            }
+        }
+        let Some(fan_out) = &exchange.fan_out else { return };
+        for (name, _) in fan_out.subscribers.iter() {
+            if rows.iter().filter(|row| row.queue == name).count() < new_deliveries(fan_out, name) {
+                self.expect(name);
+            }
+        }
+    }
+}
+
+fn new_deliveries(fan_out: &FanOut, subscriber: &str) -> usize {
+    let names = fan_out.messages.iter().filter_map(|one| one.names.as_ref());
+    names.filter(|names| fan_out.subscribers.takes(subscriber, &names.topic)).count()
+}

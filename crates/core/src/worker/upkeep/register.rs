@@ -1,0 +1,144 @@
+//! Records a worker's subscribers and targets in the store's registry.
+
+use std::time::Duration;
+
+use super::upgrade;
+use crate::error::Result;
+use crate::message::{RESERVED_PREFIX, TopicPattern};
+use crate::relay::Routes;
+use crate::relay::subscribers::listing;
+use crate::schedule::Schedule;
+use crate::store::delivery::{Listing, Peers, Subscribers, TargetsOf};
+use crate::store::{LiveRelay, RelayId};
+use crate::worker::setup::Setup;
+use crate::worker::ticks::Ticker;
+
+pub(in crate::worker) async fn at_start(setup: &Setup) -> Result<()> {
+    let relays = setup.live_relays().await?;
+    upgrade::refuse_old_relays(&relays)?;
+
+    let mut registry = setup.deliveries.subscribers().await?;
+    guess_relays(setup, &relays, &mut registry).await?;
+    warn_of_taken_topics(setup, &registry);
+
+    renew(setup, Duration::MAX).await?;
+    if let Some(mut ticker) = Ticker::new(setup) {
+        ticker.check().await?;
+    }
+    upgrade::register(setup).await
+}
+
+/// Also forgets the subscribers' other topics, if no worker has renewed those within `keep`.
+pub(in crate::worker) async fn renew(setup: &Setup, keep: Duration) -> Result<()> {
+    setup.deliveries.register(&registration(setup), keep).await
+}
+
+/// Whether [`renew`] would only repeat what another replica has written `within` this time.
+pub(in crate::worker) fn is_fresh(
+    setup: &Setup,
+    peers: &Peers,
+    within: Duration,
+    keep: Duration,
+) -> bool {
+    let own = registration(setup);
+
+    let is_renewed = |name: &String, topic: &TopicPattern| {
+        let ago = peers.registered_ago.get(&(name.clone(), topic.as_str().to_owned()));
+        ago.is_some_and(|ago| *ago < within)
+    };
+    let has_expired_topic = peers
+        .registered_ago
+        .iter()
+        .any(|((name, _), ago)| own.topics.contains_key(name) && *ago >= keep);
+
+    !has_expired_topic
+        && own
+            .topics
+            .iter()
+            .all(|(name, topics)| topics.iter().all(|topic| is_renewed(name, topic)))
+}
+
+fn registration(setup: &Setup) -> Subscribers {
+    let mut own = setup.own();
+    own.list_queues();
+    for one in setup.subscribers.iter().filter(|one| one.on_give_up.is_some()) {
+        own.add_give_up_handler(one.name.as_str());
+    }
+    if let Some(targets) = setup.routes.as_ref().and_then(listing) {
+        own.list(TargetsOf::Workers, targets);
+    }
+    own
+}
+
+/// Whether the relay runs outside a worker.
+fn is_plain(relay: &LiveRelay) -> bool {
+    !relay.id.ends_with(RelayId::WORKER_SUFFIX) && !upgrade::is_old_worker(relay)
+}
+
+/// Lists a relay that is idle, and so has not noticed the subscribers yet. The relay corrects the guess later.
+pub(in crate::worker) async fn guess_relays(
+    setup: &Setup,
+    relays: &[LiveRelay],
+    registry: &mut Subscribers,
+) -> Result<()> {
+    if relays.iter().any(is_plain) && !registry.is_listed(TargetsOf::Relays) {
+        let guess = Subscribers::listing(TargetsOf::Relays, Listing::Guessed);
+        setup.deliveries.register(&guess, Duration::MAX).await?;
+        registry.topics.extend(guess.topics);
+    }
+    Ok(())
+}
+
+/// Warns of valid patterns and cron expressions that probably do not match what the user meant.
+pub(in crate::worker) fn warn_of_mistakes(setup: &Setup) {
+    setup.settings.warn_of_patterns();
+
+    for subscriber in &setup.subscribers {
+        subscriber.topics.iter().for_each(TopicPattern::log_warning);
+
+        if let Some(warning) = subscriber.schedule.as_ref().and_then(Schedule::warning) {
+            tracing::warn!(
+                event = "cron_step_too_long",
+                subscriber = subscriber.name.as_str(),
+                "{warning}; give the schedule an interval instead"
+            );
+        }
+    }
+}
+
+/// A worker's `to` gets only the messages that no subscriber takes. So a new subscriber can silently
+/// end the messages of another service. `registry` must have been read before this worker registered.
+pub(in crate::worker) fn warn_of_taken_topics(setup: &Setup, registry: &Subscribers) {
+    let own_listing = setup.routes.as_ref().and_then(listing);
+    if !registry.lists(TargetsOf::Workers, Listing::Unsubscribed)
+        || matches!(own_listing, Some(Listing::Shared(_)))
+    {
+        return;
+    }
+
+    for (subscriber, patterns) in setup.own().iter() {
+        for pattern in patterns {
+            if !pattern.as_str().starts_with(RESERVED_PREFIX) && !registry.covers(pattern) {
+                tracing::warn!(
+                    event = "topic_taken_from_target",
+                    subscriber,
+                    topics = pattern.as_str(),
+                    "messages with these topics now go to the subscriber, and no longer to the \
+                     worker's `to`; to publish them too, give them a route or run `sendoff relay`"
+                );
+            }
+        }
+    }
+}
+
+pub(in crate::worker) fn warn_of_other_targets(setup: &Setup, relays: &[LiveRelay]) {
+    let Some(own) = setup.routes.as_ref().map(Routes::shown_all) else { return };
+    for relay in relays.iter().filter(|one| is_plain(one) && one.target.as_ref() != Some(&own)) {
+        tracing::warn!(
+            event = "targets_differ",
+            relay = relay.id,
+            "a relay has other targets than this worker, and only one of the two publishes each message; \
+             give the worker the same targets, or none"
+        );
+    }
+}
