@@ -280,9 +280,7 @@ impl DeliveryTables {
             self.record_tick(schedule, result, now);
         }
 
-        if !matches!(change, Change::Release(release) if release.keeps_time) {
-            self.ready.remove(seq);
-        }
+        self.ready.remove(seq);
         self.lines.extend(self.rows.get(seq).and_then(|row| Some((row.line?, *seq))));
         true
     }
@@ -310,9 +308,7 @@ pub(super) fn release(row: &mut DeliveryRow, change: &Release, now: Timestamp) {
     if !change.keeps_claim {
         (row.claim, row.worker) = (None, None);
     }
-    if !change.keeps_time {
-        row.run_at = later(now, change.wait).max(if change.hastens { now } else { row.run_at });
-    }
+    row.run_at = later(now, change.wait).max(if change.hastens { now } else { row.run_at });
     if let Some(state) = change.state {
         (row.state, row.reason) = (state, change.reason.clone());
         row.quarantined_at = (state == DeliveryState::Quarantined).then_some(now);

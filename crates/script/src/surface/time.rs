@@ -196,10 +196,13 @@ fn parse_fields(pattern: &str, text: &str) -> Option<BrokenDownTime> {
     })
 }
 
-/// Reads a pattern with `%s`, to which `jiff` does not add the fraction.
+/// Reads a pattern with `%s`. `jiff` adds the fraction to the seconds, but before 1970 it must be subtracted.
 fn parse_unix_time(pattern: &str, text: &str) -> Option<f64> {
     let fields = parse_fields(pattern, text)?;
-    let whole = seconds(fields.timestamp()?);
+    let at = fields.timestamp()?;
+    let rounded_down = at.as_second() - i64::from(at.subsec_nanosecond() < 0);
+
+    let whole = seconds(Timestamp::from_second(rounded_down).ok()?);
     let fraction = f64::from(fields.subsec_nanosecond().unwrap_or(0) / 1_000) / 1e6;
     Some(if whole < 0.0 || text.contains("-0.") { whole - fraction } else { whole + fraction })
 }
@@ -271,13 +274,15 @@ fn format(
     let with = |pattern: &str| {
         let config = Config::new().custom(PosixCustom::new());
         let mut fields = BrokenDownTime::from(&local);
+
+        // Before 1970, the fraction of `%s` counts backwards, unlike that of the clock.
+        if pattern.contains("%s") {
+            fields.set_timestamp(Some(Timestamp::from_second(at.as_second())?));
+            fields.set_subsec_nanosecond(Some(at.subsec_nanosecond().abs()))?;
+        }
         if is_moved {
             fields.set_year(Some(LAST_YEAR))?;
             fields.set_timestamp(None);
-        }
-        // Before 1970, the fraction of `%s` counts backwards, unlike that of the clock.
-        if pattern.contains("%s") {
-            fields.set_subsec_nanosecond(Some(at.subsec_nanosecond().abs()))?;
         }
         fields.to_string_with_config(&config, pattern)
     };

@@ -30,7 +30,8 @@ pub(crate) const ON_THE_HOST: &[Attack] = &[
     },
     Attack {
         name: "a move of two thousand million places",
-        body: "table.move({}, 1, 2e9, 2, {})",
+        // Luau skips the empty places of a smaller table.
+        body: "table.move(table.create(4e4, 1), 1, 2e9, 1e6, {})",
         ends: CPU,
     },
     Attack {

@@ -224,11 +224,14 @@ async fn a_failed_head_request_is_classified_by_its_cause() {
     let missing = aws.open("acme", "acme/In").exists("a").await.unwrap_err();
     assert!(missing.to_string().contains("NoSuchBucket"), "{missing}");
     let bucket = aws.bucket("acme", "acme/In").await;
-    for (code, kind) in
-        [("ExpiredToken", ErrorKind::Denied), ("InvalidToken", ErrorKind::Unreachable)]
+
+    // The SDK answers an expired token by trying again with new credentials.
+    for (code, attempts, kind) in
+        [("ExpiredToken", 3, ErrorKind::Denied), ("InvalidToken", 1, ErrorKind::Unreachable)]
     {
+        let refusal = Reply::new(400, format!("<Error><Code>{code}</Code></Error>"));
         proxy.inject("HEAD /", Reply::new(400, ""));
-        proxy.inject("list-type", Reply::new(400, format!("<Error><Code>{code}</Code></Error>")));
+        proxy.inject("list-type", refusal.times(attempts));
         assert_eq!(bucket.exists("a").await.unwrap_err().kind(), kind);
     }
     proxy.inject("HEAD /", Reply::new(400, ""));

@@ -342,9 +342,6 @@ pub struct Release {
     /// Keeps the claim, and sets [`DeliveryRow::has_timed_out`].
     #[doc(hidden)]
     pub keeps_claim: bool,
-    /// Leaves the time of an unclaimed delivery alone, whatever `wait` and `hastens` say.
-    #[doc(hidden)]
-    pub keeps_time: bool,
 }
 
 impl Release {

@@ -173,7 +173,7 @@ pub(super) fn release(sql: &Sql, change: &Release) -> String {
     let claim =
         if change.keeps_claim { "claim = -abs(claim)" } else { "claim = NULL, worker = NULL" };
     let mut assignments = format!(
-        "{claim}, line = {},
+        "{claim}, ready_at = NULL, run_at = {}({}, {now} + {}), line = {},
          state = coalesce({state}, state), queue = coalesce({queue}, queue),
          quarantined_at = CASE WHEN {state} IS NULL THEN quarantined_at WHEN {state} = 'quarantined' THEN {now} END,
          quarantine_reason = CASE WHEN {state} IS NULL THEN quarantine_reason ELSE {reason} END,
@@ -181,6 +181,9 @@ pub(super) fn release(sql: &Sql, change: &Release) -> String {
          suspicion = coalesce({suspicion}, suspicion),
          failures = coalesce({failures}, failures), stack = coalesce({stack}, stack),
          error_detail = coalesce({detail}, error_detail)",
+        sql.greatest(),
+        if change.hastens { "0" } else { "run_at" },
+        sql.micros(change.wait),
         change.line.map_or_else(|| "line".to_owned(), |line| sql.integer(line)),
     );
 
@@ -190,12 +193,6 @@ pub(super) fn release(sql: &Sql, change: &Release) -> String {
             0,
             "started_at = CASE WHEN claim IS NULL THEN started_at ELSE claimed_at END, ",
         );
-    }
-    if !change.keeps_time {
-        let earliest = if change.hastens { "0" } else { "run_at" };
-        let wait = sql.micros(change.wait);
-        assignments +=
-            &format!(", ready_at = NULL, run_at = {}({earliest}, {now} + {wait})", sql.greatest());
     }
     if let Some(inherited) = change.inherited {
         let failures = sql.count(inherited.failures);
