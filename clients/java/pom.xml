@@ -11,7 +11,8 @@
   <properties>
     <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <spring-boot.version>4.2.1</spring-boot.version>
+    <!-- The oldest supported version, so that the classes use nothing that it lacks. -->
+    <spring-boot.version>3.5.7</spring-boot.version>
   </properties>
   <dependencyManagement>
     <dependencies>
@@ -108,11 +109,11 @@
       <groupId>org.jboss.logging</groupId><artifactId>jboss-logging</artifactId><version>3.6.2.Final</version><scope>test</scope>
     </dependency>
   </dependencies>
-  <!-- The ends of the range in docs/languages/java.md. The oldest drivers are those that its Spring Boot selects. -->
+  <!-- The upper end of the range in docs/languages/java.md. -->
   <profiles>
     <profile>
       <id>newest</id>
-      <activation><activeByDefault>true</activeByDefault></activation>
+      <properties><spring-boot.version>4.2.1</spring-boot.version></properties>
       <dependencies>
         <dependency>
           <groupId>org.postgresql</groupId><artifactId>postgresql</artifactId><version>42.7.15</version><scope>test</scope>
@@ -146,10 +147,6 @@
           <exclusions><exclusion><groupId>org.jooq</groupId><artifactId>jooq</artifactId></exclusion></exclusions>
         </dependency>
       </dependencies>
-    </profile>
-    <profile>
-      <id>oldest</id>
-      <properties><spring-boot.version>3.5.7</spring-boot.version></properties>
     </profile>
   </profiles>
   <build>

@@ -21,6 +21,9 @@ import sendoff.testing
 
 os.environ["SENDOFF_WEBHOOK_SECRETS"] = "whsec_" + "eHh4" * 8
 os.environ["SENDOFF_BINARY"] = os.environ["SENDOFF_TEST_BINARY"]
+# These are for the Rust tests, and a worker would warn that they are not its settings.
+for name in ("SENDOFF_BABELQUEUE_CONFORMANCE", "SENDOFF_FUZZ_RUNS", "SENDOFF_SIMULATION_SEEDS"):
+    os.environ.pop(name, None)
 django.conf.settings.configure(USE_TZ=True)
 django.setup()
 

@@ -160,7 +160,8 @@ def test_the_manuals_setting_runs_downloads_beside_requests_without_a_warning(st
 
 
 @pytest.mark.parametrize("in_transaction", [True, False])
-@pytest.mark.parametrize("dialect", ["postgres", "mysql"])
+# Only the full run installs mysqlclient.
+@pytest.mark.parametrize("dialect", ["postgres", "mysql"] if drivers.FULL else ["postgres"])
 def test_a_result_follows_its_task(store, in_transaction):
     may_charge.clear()
     with backend(keep_results=True, transaction=in_transaction):
