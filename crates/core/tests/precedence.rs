@@ -136,7 +136,7 @@ async fn refused_messages_go_before_the_backlog_however_many_pauses_an_outage_ta
         let shop = with_backlog("old").await;
         let recovers_at = Instant::now() + SECOND * 6 * pauses - SECOND * 3;
         let email = shop.email(move |_, _, _| async move {
-            sleep(SECOND / 100).await;
+            sleep(SECOND / 10).await;
             match Instant::now() < recovers_at {
                 true => Err(HandlerError::unavailable("rate limit", SECOND * 6)),
                 false => Ok(()),
@@ -148,4 +148,22 @@ async fn refused_messages_go_before_the_backlog_however_many_pauses_an_outage_ta
         let place = all_calls.split(' ').rev().position(|call| call == "old/1").unwrap();
         assert!(place > 250, "{all_calls}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_that_always_pauses_its_subscriber_does_not_starve_slower_calls() {
+    let shop = with_backlog("old").await;
+    let email = shop.email(async |_, delivery, _| {
+        if delivery.message.id() == "old" {
+            sleep(SECOND / 20).await;
+            return Err(HandlerError::unavailable("rate limit", SECOND * 3));
+        }
+
+        sleep(SECOND / 5).await;
+        Ok(())
+    });
+    shop.run(&email.concurrency(4), 20).await;
+
+    // Four of the pauses are charged and have ended, and each buys 15 calls.
+    assert!(calls(&shop, "new") >= 60, "{}", shop.calls());
 }

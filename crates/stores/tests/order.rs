@@ -47,7 +47,7 @@ async fn retry(store: &Store, id: &str) {
     assert_eq!(result.outcomes, [ActionOutcome::Done]);
 }
 
-async fn a_retried_delivery_passes_the_backlog_and_never_falls_back<S: Database>() {
+async fn a_retry_keeps_the_place_of_a_delivery_that_is_due<S: Database>() {
     let (_database, store) = migrated::<S>().await;
     let deliveries = store.deliveries().unwrap();
     let mail = Subscribers::one("mail", vec!["mail".parse().unwrap()]);
@@ -59,14 +59,14 @@ async fn a_retried_delivery_passes_the_backlog_and_never_falls_back<S: Database>
         let seq = store.admin().find(id, None).await.unwrap()[0].seq.unwrap();
         deliveries.fan_out(&mail, &[Original::new(seq, None)]).await.unwrap();
     }
-    for id in ["c", "d", "c", "a2"] {
+    for id in ["b", "a", "a2"] {
         retry(&store, id).await;
     }
 
     let handled = Handled::default();
     let has_handled_all = || ready(handled.ids().len() == 5);
     worker(&store, &[handled.subscriber("mail")]).run(until(has_handled_all)).await;
-    assert_eq!(handled.ids(), ["c", "d", "a", "b", "a2"]);
+    assert_eq!(handled.ids(), ["a", "b", "c", "d", "a2"]);
 }
 
 async fn a_new_subscriber_gets_every_page_of_the_messages_that_waited_for_it<S: Database>() {
@@ -96,6 +96,6 @@ async fn a_new_subscriber_gets_every_page_of_the_messages_that_waited_for_it<S: 
 }
 
 on_each_database!(
-    a_retried_delivery_passes_the_backlog_and_never_falls_back,
+    a_retry_keeps_the_place_of_a_delivery_that_is_due,
     a_new_subscriber_gets_every_page_of_the_messages_that_waited_for_it
 );

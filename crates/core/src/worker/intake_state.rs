@@ -5,38 +5,38 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
 
+use super::subscriber::Subscriber;
 use crate::consumer::{BrokerQueue, ConsumerProgress, Subscription};
 use crate::error::Result;
 use crate::inbox::ConsumerName;
 use crate::message::TopicPattern;
 use crate::store::clean_error;
 use crate::store::delivery::{IntakeStatus, QueueMark, Subscribers, to_broker_pattern};
-use crate::worker::subscriber::Subscriber;
 
 #[derive(Debug)]
-pub(in crate::worker) struct Intake {
-    pub(in crate::worker) name: ConsumerName,
+pub(super) struct Intake {
+    pub(super) name: ConsumerName,
     /// The subscriber's patterns, as they are registered.
-    pub(in crate::worker) patterns: Vec<TopicPattern>,
-    pub(in crate::worker) subscription: Arc<dyn Subscription>,
-    pub(in crate::worker) queues: Vec<(BrokerQueue, QueueMark)>,
+    pub(super) patterns: Vec<TopicPattern>,
+    pub(super) subscription: Arc<dyn Subscription>,
+    pub(super) queues: Vec<(BrokerQueue, QueueMark)>,
     /// `None` until the worker has registered, and has read the registry.
-    pub(in crate::worker) sharers: watch::Sender<Option<Sharers>>,
-    pub(in crate::worker) progress: ConsumerProgress,
+    pub(super) sharers: watch::Sender<Option<Sharers>>,
+    pub(super) progress: ConsumerProgress,
     /// The part of the status that the step knows.
     observed: Mutex<IntakeStatus>,
 }
 
 /// The subscribers that an intake reads for, including its own.
 #[derive(Debug, Clone, Default)]
-pub(in crate::worker) struct Sharers {
-    pub(in crate::worker) all: BTreeSet<String>,
+pub(super) struct Sharers {
+    pub(super) all: BTreeSet<String>,
     /// Those whose own intakes must stand by while this one reads.
-    pub(in crate::worker) exclusive: BTreeSet<ConsumerName>,
+    pub(super) exclusive: BTreeSet<ConsumerName>,
 }
 
 impl Intake {
-    pub(in crate::worker) fn new(
+    pub(super) fn new(
         subscriber: &Subscriber,
         subscription: &Arc<dyn Subscription>,
     ) -> Result<Self> {
@@ -57,20 +57,20 @@ impl Intake {
         })
     }
 
-    pub(in crate::worker) fn name(&self) -> &str {
+    pub(super) fn name(&self) -> &str {
         self.name.as_str()
     }
 
     /// Whether the URL names a queue or group, which another subscriber's URL may name too.
-    pub(in crate::worker) fn names_its_queue(&self) -> bool {
+    pub(super) fn names_its_queue(&self) -> bool {
         self.queues.iter().any(|(queue, _)| queue.is_named)
     }
 
-    pub(in crate::worker) fn sharers(&self) -> Sharers {
+    pub(super) fn sharers(&self) -> Sharers {
         self.sharers.borrow().clone().unwrap_or_default()
     }
 
-    pub(in crate::worker) fn find_sharers(&self, registry: &Subscribers) {
+    pub(super) fn find_sharers(&self, registry: &Subscribers) {
         let mut sharers = Sharers::default();
         sharers.all.insert(self.name().to_owned());
         sharers.exclusive.insert(self.name.clone());
@@ -97,7 +97,7 @@ impl Intake {
         registry.queue_marks().any(|(name, mark)| name == subscriber && !is_own(mark))
     }
 
-    pub(in crate::worker) fn status(&self) -> IntakeStatus {
+    pub(super) fn status(&self) -> IntakeStatus {
         let consumer = self.progress.status();
         let observed = self.observed().clone();
         let error = consumer
@@ -119,7 +119,7 @@ impl Intake {
         }
     }
 
-    pub(in crate::worker) fn observed(&self) -> MutexGuard<'_, IntakeStatus> {
+    pub(super) fn observed(&self) -> MutexGuard<'_, IntakeStatus> {
         self.observed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -9,9 +9,11 @@ mod admin;
 mod engine;
 mod handlers;
 mod intake;
+mod intake_state;
 mod quarantine;
 mod setup;
 mod subscriber;
+mod suspects;
 mod ticks;
 mod upkeep;
 

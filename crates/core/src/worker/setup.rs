@@ -10,7 +10,7 @@ use tokio::sync::{Mutex, Notify, Semaphore};
 use super::handlers::cancellations::Cancellations;
 use super::handlers::handler::Around;
 use super::handlers::write_turns::WriteTurns;
-use super::intake::state::Intake;
+use super::intake_state::Intake;
 use super::subscriber::Subscriber;
 use crate::backend::Store;
 use crate::error::{Error, Result};

@@ -20,32 +20,32 @@ const SEPARATE: u32 = 4;
 const QUARANTINE: u32 = 8;
 
 /// How long a suspect waits for a running handler to end.
-pub(in crate::worker) const WAITS_FOR: Duration = Duration::from_secs(1);
+pub(super) const WAITS_FOR: Duration = Duration::from_secs(1);
 
 /// How long other deliveries wait for a suspect that has started alone.
-pub(in crate::worker) const ALONE_FOR: Duration = Duration::from_secs(2);
+pub(super) const ALONE_FOR: Duration = Duration::from_secs(2);
 
 /// How long a suspect stays claimed without starting. This covers both waits above.
-pub(in crate::worker) const STARTS_WITHIN: Duration = Duration::from_secs(4);
+pub(super) const STARTS_WITHIN: Duration = Duration::from_secs(4);
 
-pub(in crate::worker) fn is_suspect(row: &DeliveryRow) -> bool {
+pub(super) fn is_suspect(row: &DeliveryRow) -> bool {
     row.suspicion >= SUSPECT
 }
 
-pub(in crate::worker) fn is_separated(row: &DeliveryRow) -> bool {
+pub(super) fn is_separated(row: &DeliveryRow) -> bool {
     row.suspicion >= SEPARATE
 }
 
-pub(in crate::worker) fn is_fatal(row: &DeliveryRow) -> bool {
+pub(super) fn is_fatal(row: &DeliveryRow) -> bool {
     row.suspicion >= QUARANTINE
 }
 
 /// The suspicion that a crash would leave a running suspect with.
-pub(in crate::worker) fn while_running(row: &DeliveryRow, is_alone: bool) -> u32 {
+pub(super) fn while_running(row: &DeliveryRow, is_alone: bool) -> u32 {
     row.suspicion + if is_alone { 3 } else { 1 }
 }
 
 /// The new suspicion after a crash. `None` for a suspect, whose suspicion was raised before it started.
-pub(in crate::worker) fn after_crash(row: &DeliveryRow) -> Option<u32> {
+pub(super) fn after_crash(row: &DeliveryRow) -> Option<u32> {
     (!is_suspect(row)).then_some(row.suspicion + 1)
 }

@@ -21,6 +21,10 @@ fn plan(action: MessageAction, row: &DeliveryRow, place: Place) -> (Option<Updat
         (MessageAction::Retry, Place::Held) => return (None, ActionOutcome::Held),
         (MessageAction::Retry, Place::Paused) => return (None, ActionOutcome::Paused),
         (MessageAction::Retry, Place::Quarantined) => Transition::Requeue,
+        // A new time would put it behind the other deliveries that are due.
+        (MessageAction::Retry, _) if row.stage() != Stage::Claimed && row.is_due() => {
+            return (None, ActionOutcome::Done);
+        }
         (MessageAction::Retry, _) => Transition::Hasten,
         _ if row.worker.is_some() => {
             return (

@@ -98,7 +98,7 @@ pub(crate) enum Transition {
     /// Moves a delivery to the end of its line, if an earlier version requeued it outside that line.
     Rejoin(Line),
 
-    /// Ends the delivery's wait, and lets it pass the backlog. A claimed delivery keeps its claim.
+    /// Ends the delivery's wait. A claimed delivery keeps its claim.
     Hasten,
     /// Keeps the claim, and forbids the next claim for this long, so that an operator gets a turn.
     Reserve(Duration),
@@ -299,7 +299,7 @@ impl Transition {
             Self::Rejoin(line) => Change::Rejoin(line.0),
 
             Self::Hasten if row.stage() == Stage::Claimed => Change::Delay(Duration::ZERO),
-            Self::Hasten => hastened(row).into(),
+            Self::Hasten => Release { hastens: true, ..in_place }.into(),
             Self::Reserve(time) => Change::Delay(time),
             Self::Suspect(suspicion) => Change::Suspect(suspicion),
         }
@@ -346,20 +346,6 @@ fn interrupted(row: &DeliveryRow) -> Release {
     match row.queue_kind().ahead_of_backlog() {
         Some(kind) => Release { queue: Some(queue(row, kind)), ..Release::default() },
         None => unclaimed(row),
-    }
-}
-
-/// A delivery that is due keeps its time, because a new one would put it behind the others of its queue.
-fn hastened(row: &DeliveryRow) -> Release {
-    // Workers look for the next delivery of a line in the main queue.
-    let is_first_in_line = row.ahead.is_none();
-    let new_kind = row.queue_kind().ahead_of_backlog().filter(|_| is_first_in_line);
-
-    Release {
-        queue: new_kind.map(|kind| queue(row, kind)),
-        hastens: true,
-        keeps_time: row.is_due(),
-        ..Release::default()
     }
 }
 

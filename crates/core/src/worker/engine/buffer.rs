@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::suspects;
 use crate::message::Message;
 use crate::store::PauseScope;
 use crate::store::delivery::{DeliveryRow, Membership, Transition, Want, queue};
+use crate::worker::suspects;
 
 /// A claimed delivery that has not started within this time is released, so that another worker can take it.
 pub(super) const STARTS_WITHIN: Duration = Duration::from_millis(250);

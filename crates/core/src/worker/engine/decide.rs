@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use super::attempt::AttemptResult;
-use super::suspects;
 use crate::message::Message;
 use crate::publisher::PublishError;
 use crate::relay::{Hold, Report};
@@ -16,6 +15,7 @@ use crate::time::whole_micros;
 use crate::worker::quarantine::undecodable;
 use crate::worker::setup::Setup;
 use crate::worker::subscriber::Subscriber;
+use crate::worker::suspects;
 use crate::worker::ticks;
 
 /// The wait of a delivery that is left to other workers, so that they do not pass it back and forth.

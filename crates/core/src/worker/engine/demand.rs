@@ -86,8 +86,15 @@ impl Demand {
 
     /// Returns whether the poll found work that was not expected, and how soon more work is due.
     pub(super) fn polled(&mut self, polled: &Polled, now: Instant) -> (bool, Duration) {
-        for supply in &mut self.supplies {
+        let backlogs = polled.queues.heads().filter(|head| head.queue.kind.is_backlog());
+        let with_backlog = Vec::from_iter(backlogs.map(|head| head.queue.subscriber));
+
+        for (subscriber, supply) in self.setup.subscribers.iter().zip(&mut self.supplies) {
             supply.forget_stored_throttle(polled.began_at);
+
+            if !with_backlog.contains(&subscriber.name.as_str()) {
+                supply.order.backlog_is_empty();
+            }
         }
 
         let earlier = self.polled_heads.take().unwrap_or_default();

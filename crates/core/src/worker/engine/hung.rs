@@ -15,10 +15,10 @@ use super::attempt::AttemptResult;
 use super::decide::{self, Decision};
 use super::results::Results;
 use super::slots::{Run, Slots};
-use super::suspects;
 use crate::store::QuarantineReason;
 use crate::store::delivery::{DeliveryRow, DeliveryState, Failure, Order, Transition};
 use crate::worker::setup::Setup;
+use crate::worker::suspects;
 
 /// How far the failure of each hung call has been recorded, by seq and claim.
 #[derive(Default)]

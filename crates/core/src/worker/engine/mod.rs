@@ -15,7 +15,6 @@ mod results;
 mod slots;
 mod slow;
 mod supply;
-pub(super) mod suspects;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -43,6 +42,7 @@ use crate::relay::local_worker::{Arrival, Offer};
 use crate::store::delivery::{DeliveryRow, Exchange, Followers, Subscribers, Transition};
 use crate::store::{AgeFrom, PauseScope};
 use crate::worker::setup::Setup;
+use crate::worker::suspects;
 
 /// How long a stopping worker tries to store its last results. Its claims then expire.
 const EXIT_WITHIN: Duration = Duration::from_secs(5);

@@ -16,47 +16,22 @@ const COST_MIN: Duration = Duration::from_millis(1);
 /// The most handler time that a subscriber yields to each other one, so that a long handler still gets its turns.
 const SUBSCRIBER_LEAD_MAX: Duration = Duration::from_secs(1);
 
-/// How much more handler time each contender has had than the one whose turn came last.
-struct Leads {
-    by_contender: Vec<Duration>,
-    max: Duration,
-}
-
-impl Leads {
-    fn new(contenders: usize, max: Duration) -> Self {
-        Self { by_contender: vec![Duration::ZERO; contenders], max }
-    }
-
-    fn of(&self, contender: usize) -> Duration {
-        self.by_contender[contender]
-    }
-
-    fn charge(&mut self, contender: usize, time: Duration) {
-        let lead = self.of(contender).saturating_add(time.max(COST_MIN));
-        self.by_contender[contender] = lead.min(self.max);
-    }
-
-    /// A contender that is further behind had nothing to run, so it cannot save that time up.
-    fn give_turn(&mut self, contender: usize) {
-        let own_lead = self.of(contender);
-        for lead in &mut self.by_contender {
-            *lead = lead.saturating_sub(own_lead);
-        }
-    }
-}
-
 /// The order among a worker's subscribers, which are given by their indexes.
 pub(super) struct SubscriberOrder {
-    leads: Leads,
-    /// The number of each subscriber's latest start.
+    /// How much more handler time each has had than the one that started last.
+    leads: Vec<Duration>,
+    /// The number of each one's latest start.
     latest_starts: Vec<u64>,
     starts: u64,
 }
 
 impl SubscriberOrder {
     pub(super) fn new(subscribers: usize) -> Self {
-        let leads = Leads::new(subscribers, SUBSCRIBER_LEAD_MAX);
-        Self { leads, latest_starts: vec![0; subscribers], starts: 0 }
+        Self {
+            leads: vec![Duration::ZERO; subscribers],
+            latest_starts: vec![0; subscribers],
+            starts: 0,
+        }
     }
 
     /// A handler is charged only when it ends, so the subscriber with the fewest `running` ones goes first.
@@ -66,23 +41,29 @@ impl SubscriberOrder {
         running: impl Fn(usize) -> usize,
     ) -> Option<usize> {
         may_start.min_by_key(|&subscriber| {
-            (running(subscriber), self.leads.of(subscriber), self.latest_starts[subscriber])
+            (running(subscriber), self.leads[subscriber], self.latest_starts[subscriber])
         })
     }
 
     pub(super) fn started(&mut self, subscriber: usize) {
         self.starts += 1;
         self.latest_starts[subscriber] = self.starts;
-        self.leads.give_turn(subscriber);
+
+        // A subscriber that is further behind had nothing to run, so it cannot save that time up.
+        let own_lead = self.leads[subscriber];
+        for lead in &mut self.leads {
+            *lead = lead.saturating_sub(own_lead);
+        }
     }
 
     pub(super) fn charge(&mut self, subscriber: usize, time: Duration) {
-        self.leads.charge(subscriber, time);
+        let lead = self.leads[subscriber] + time.max(COST_MIN);
+        self.leads[subscriber] = lead.min(SUBSCRIBER_LEAD_MAX);
     }
 }
 
-/// The two contenders within a subscriber. The first wins a tie.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// The two kinds of work within a subscriber.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Work {
     Retries,
     Backlog,
@@ -103,58 +84,75 @@ pub(super) enum Ending {
 }
 
 /// The order between a subscriber's retries and its backlog.
+///
+/// A retry's pause is charged only if new messages succeed around it. While a service refuses every call, no
+/// retry is to blame. But if no pause were charged, one message could keep its subscriber paused for ever.
+#[derive(Default)]
 pub(super) struct WorkOrder {
-    leads: Leads,
+    /// How much more time failing retries have had than the backlog.
+    retries_lead: Duration,
+    /// The retries' pauses that may still be charged.
+    open_pauses: Duration,
+    /// When the latest pause began.
     paused_at: Option<Instant>,
-    /// Whether a handler that started after the latest pause has succeeded.
-    has_recovered: bool,
-}
-
-impl Default for WorkOrder {
-    fn default() -> Self {
-        Self { leads: Leads::new(2, Duration::MAX), paused_at: None, has_recovered: true }
-    }
+    /// Whether a new message that started after that has succeeded.
+    backlog_gets_through: bool,
 }
 
 impl WorkOrder {
     /// Chooses among the due queues, each with the time of its first delivery.
-    pub(super) fn choose<Q>(
-        &mut self,
+    pub(super) fn next<Q>(
+        &self,
         due: impl Iterator<Item = (Work, Timestamp, Q)>,
     ) -> Option<(Q, Timestamp)> {
-        let (work, due_at, queue) =
-            due.min_by_key(|(work, due_at, _)| (self.leads.of(*work as usize), *work, *due_at))?;
-
-        self.leads.give_turn(work as usize);
+        let first = if self.retries_lead.is_zero() { Work::Retries } else { Work::Backlog };
+        let (_, due_at, queue) = due.min_by_key(|(work, due_at, _)| (*work != first, *due_at))?;
         Some((queue, due_at))
     }
 
-    pub(super) fn ended(&mut self, work: Work, ending: Ending, started_at: Instant, now: Instant) {
-        let mut cost = now - started_at;
+    /// Without a backlog, the failures have delayed nobody.
+    pub(super) fn backlog_is_empty(&mut self) {
+        self.retries_lead = Duration::ZERO;
+        self.open_pauses = Duration::ZERO;
+    }
 
-        match ending {
-            Ending::Success => self.has_recovered |= self.paused_at < Some(started_at),
-            Ending::Failure => {}
-            Ending::Pause(pause) => {
-                // While the service refuses every call, no retry is to blame. Otherwise the pause
-                // counts, or one message could keep its subscriber paused for ever.
-                if work == Work::Backlog || self.has_recovered {
-                    cost += pause;
-                }
-                self.paused_at = Some(now);
-                self.has_recovered = false;
-            }
+    pub(super) fn ended(&mut self, work: Work, ending: Ending, started_at: Instant, now: Instant) {
+        let took = (now - started_at).max(COST_MIN);
+        let follows_pause = self.paused_at < Some(started_at);
+
+        match (work, ending) {
+            (Work::Backlog, _) => self.retries_lead = self.retries_lead.saturating_sub(took),
+            (Work::Retries, Ending::Success) => {}
+            (Work::Retries, _) => self.retries_lead += took,
         }
 
         match (work, ending) {
-            (Work::Retries, Ending::Success) => {}
-            (Work::Retries, _) => self.leads.charge(work as usize, cost),
-            (Work::Backlog, _) => {
-                // The backlog never stays ahead, because only failing retries could use that time.
-                self.leads.charge(work as usize, cost);
-                self.leads.give_turn(work as usize);
+            (_, Ending::Failure) => {}
+            (Work::Backlog, Ending::Success) if follows_pause => self.backlog_gets_through = true,
+            (Work::Backlog, Ending::Success) => self.charge_open_pauses(),
+            (Work::Backlog, Ending::Pause(pause)) => {
+                self.retries_lead = self.retries_lead.saturating_sub(pause);
+                self.open_pauses = Duration::ZERO;
+            }
+            (Work::Retries, Ending::Success) => self.open_pauses = Duration::ZERO,
+            // Calls that are refused side by side share one pause.
+            (Work::Retries, Ending::Pause(_)) if !follows_pause => {}
+            (Work::Retries, Ending::Pause(pause)) => {
+                self.open_pauses += pause;
+                if self.backlog_gets_through {
+                    self.charge_open_pauses();
+                }
             }
         }
+
+        if follows_pause && matches!(ending, Ending::Pause(_)) {
+            self.paused_at = Some(now);
+            self.backlog_gets_through = false;
+        }
+    }
+
+    fn charge_open_pauses(&mut self) {
+        self.retries_lead += std::mem::take(&mut self.open_pauses);
     }
 }
 

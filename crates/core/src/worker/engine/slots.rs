@@ -11,11 +11,11 @@ use super::attempt::AttemptResult;
 use super::buffer::Job;
 use super::call::{Control, call};
 use super::order::SubscriberOrder;
-use super::suspects;
 use crate::store::delivery::{DeliveryRow, Transition};
 use crate::worker::handlers::write_turns::{BUSY_MAX, WriteTurn};
 use crate::worker::setup::Setup;
 use crate::worker::subscriber::Subscriber;
+use crate::worker::suspects;
 
 /// A call that is still running this long after its timeout counts as hung.
 const HUNG_AFTER: Duration = Duration::from_secs(2);

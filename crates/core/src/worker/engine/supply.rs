@@ -39,7 +39,7 @@ pub(super) struct Supply {
     pub(super) position: Timestamp,
     /// How many deliveries since the last claim needed no handler.
     pub(super) skipped: usize,
-    order: WorkOrder,
+    pub(super) order: WorkOrder,
     /// When a handler last ended, and a moving average of the handlers' durations.
     pace: Option<(Instant, Duration)>,
     outage: Option<Outage>,
@@ -67,9 +67,9 @@ impl Supply {
     }
 
     /// The due queue to claim from, and the time of its first delivery.
-    pub(super) fn next_queue(&mut self) -> Option<(String, Timestamp)> {
+    pub(super) fn next_queue(&self) -> Option<(String, Timestamp)> {
         let due = self.due.iter().map(|(name, at)| (Work::of(&Queue::parse(name).kind), *at, name));
-        self.order.choose(due).map(|(name, at)| (name.clone(), at))
+        self.order.next(due).map(|(name, at)| (name.clone(), at))
     }
 
     pub(super) fn may_claim(&self, now: Instant) -> bool {
@@ -116,8 +116,9 @@ impl Supply {
         result: &AttemptResult,
         now: Instant,
     ) {
-        let work = run.jobs.iter().map(|job| Work::of(&job.row.queue_kind())).min();
-        self.order.ended(work.unwrap_or(Work::Backlog), ending(result), run.started_at, now);
+        let is_backlog = run.jobs.iter().all(|job| job.row.queue_kind().is_backlog());
+        let work = if is_backlog { Work::Backlog } else { Work::Retries };
+        self.order.ended(work, ending(result), run.started_at, now);
 
         let took = now - run.started_at;
         // The old average is capped, or one long handler would slow down many short ones after it.

@@ -12,7 +12,7 @@ use super::store_of;
 use crate::error::Result;
 use crate::message::Message;
 use crate::store::PauseScope;
-use crate::worker::intake::state::Intake;
+use crate::worker::intake_state::Intake;
 use crate::worker::setup::Setup;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);

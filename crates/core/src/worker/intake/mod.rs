@@ -9,7 +9,6 @@
 mod gate;
 mod room;
 mod routing;
-pub(super) mod state;
 mod step;
 mod tally;
 mod written;
@@ -21,8 +20,8 @@ use futures_util::future::{Shared, join_all};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use self::state::Intake;
 use self::step::IntakeStep;
+use super::intake_state::Intake;
 use super::setup::Setup;
 use crate::consumer::{Consumer, ConsumerSettings, KeyOrder, Parts, Sink};
 use crate::error::{Error, Result};

@@ -8,7 +8,7 @@ use crate::consumer::UNDECODABLE_PREFIX;
 use crate::error::{Error, Result};
 use crate::message::{Message, StoredMessage};
 use crate::store::delivery::{BATCH_HEADER, Incoming, Subscribers, prefixed};
-use crate::worker::intake::state::Intake;
+use crate::worker::intake_state::Intake;
 
 /// Replaces [`BATCH_HEADER`], which would make the message a member of a local batch with that id.
 const SENDER_BATCH_HEADER: &str = "sendoff-sender-batch";

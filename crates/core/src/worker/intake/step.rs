@@ -18,7 +18,7 @@ use crate::inbox::ConsumerName;
 use crate::message::Message;
 use crate::relay::local_worker::Arrival;
 use crate::store::delivery::{Incoming, RecordCounts, Subscribers};
-use crate::worker::intake::state::Intake;
+use crate::worker::intake_state::Intake;
 use crate::worker::setup::Setup;
 
 /// Applications that are deployed together start at slightly different times. For this long, a

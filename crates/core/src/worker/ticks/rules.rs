@@ -8,7 +8,7 @@ use crate::store::delivery::{
     DeliveryRow, Line, NewTick, ScheduleChange, ScheduleRow, ScheduleState, Stage, Wait,
 };
 use crate::time::{Timestamp, between};
-use crate::worker::engine::suspects;
+use crate::worker::suspects;
 
 /// If the clock is set back by less than this, the schedule waits for it. Beyond this, the schedule starts anew.
 const CLOCK_CORRECTION: Duration = Duration::from_secs(3_600);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::store::delivery::{IntakeStatus, Subscribers};
-use crate::worker::intake::state::Intake;
+use crate::worker::intake_state::Intake;
 
 #[derive(Default)]
 pub(super) struct QueueWarnings {

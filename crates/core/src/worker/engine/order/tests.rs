@@ -1,3 +1,5 @@
+//! Properties of the order, apart from the engine.
+
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -16,12 +18,12 @@ impl BusySubscriber {
         Self { order: WorkOrder::default(), now: Instant::now() }
     }
 
-    fn next(&mut self) -> Work {
+    fn next(&self) -> Work {
         let due = [
             (Work::Backlog, Timestamp::MIN, Work::Backlog),
             (Work::Retries, Timestamp::MAX, Work::Retries),
         ];
-        self.order.choose(due.into_iter()).unwrap().0
+        self.order.next(due.into_iter()).unwrap().0
     }
 
     /// Runs this many calls side by side.
@@ -106,7 +108,7 @@ fn failures_are_forgotten_once_the_backlog_is_empty() {
     let mut subscriber = BusySubscriber::new();
     subscriber.run(Work::Retries, 1, SECOND * 60, Ending::Failure);
 
-    subscriber.order.choose([(Work::Retries, Timestamp::MIN, ())].into_iter());
+    subscriber.order.backlog_is_empty();
     assert_eq!(subscriber.next(), Work::Retries);
 }
 
@@ -122,4 +124,14 @@ fn a_pause_counts_once_and_only_if_other_calls_get_through() {
         subscriber.run(Work::Retries, 10, SECOND / 100, pause);
         assert_eq!(subscriber.backlog_seconds_before_a_retry(), backlog_seconds);
     }
+}
+
+#[test]
+fn a_pause_counts_if_a_slower_call_beside_it_succeeds() {
+    let mut subscriber = BusySubscriber::new();
+    let started_at = subscriber.now;
+
+    subscriber.run(Work::Retries, 1, SECOND / 20, Ending::Pause(SECOND * 6));
+    subscriber.order.ended(Work::Backlog, Ending::Success, started_at, started_at + SECOND / 5);
+    assert_eq!(subscriber.backlog_seconds_before_a_retry(), 6);
 }
