@@ -152,20 +152,20 @@ need_java() {
 }
 
 install_python_tools() {
-    local folder=$1
-    shift
-    python3 -m venv --clear "$folder" &&
+    local folder=$1 python=$2
+    shift 2
+    "$python" -m venv --clear "$folder" &&
         "$folder/bin/pip" install --disable-pip-version-check "$@" &&
-        echo "$(python3 --version) $*" >"$folder/installed"
+        echo "$("$python" --version) $*" >"$folder/installed"
 }
 
 # Keeps the virtual environment $1 at exactly the requirements that follow.
 need_python_tools() {
-    local folder=$SENDOFF_TEST_TOOLS/$1
+    local folder=$SENDOFF_TEST_TOOLS/$1 python=${venv_python:-python3}
     shift
     need_python
-    [ "$(cat "$folder/installed" 2>/dev/null)" != "$(python3 --version) $*" ] || return 0
-    install_with "$*" install_python_tools "$folder" "$@"
+    [ "$(cat "$folder/installed" 2>/dev/null)" != "$("$python" --version) $*" ] || return 0
+    install_with "$*" install_python_tools "$folder" "$python" "$@"
 }
 
 # For the Python programs in the manual.

@@ -29,9 +29,9 @@ class Site:
         self.processes_by_session = defaultdict(set)
         store.query("CREATE TABLE orders (n integer)")
 
-    def uwsgi(self, framework, options, environment="uwsgi", **variables):
+    def uwsgi(self, framework, options, **variables):
         tools = Path(os.environ["SENDOFF_TEST_TOOLS"])
-        command = [tools / environment / "bin/uwsgi", f"--home={tools / 'uwsgi'}", "--module=web_app", "--need-app"]
+        command = [tools / "uwsgi/bin/uwsgi", f"--home={tools / 'uwsgi'}", "--module=web_app", "--need-app"]
         command += [f"--http-socket=127.0.0.1:{self.port}", "--processes=2", "--die-on-term", "--disable-logging"]
         return self._serve([*command, *options.split()], framework, variables)
 
@@ -239,23 +239,6 @@ def test_an_idle_uwsgi_gets_a_warning_and_handles_messages_after_a_request(site)
         [warning] = eventually(site.warnings)
         assert "cheaper" in warning
         site.check_orders()
-
-
-@with_sqlalchemy_2
-def test_an_old_uwsgi_without_threads_gets_a_warning(site):
-    with site.uwsgi("django", "--master", "uwsgi-oldest"):
-        for number in range(20):
-            site.order(number)
-        site.server.terminate()
-        site.server.wait(STOP_SECONDS_MAX)
-        eventually(lambda: not site.relays())
-    [warning] = site.warnings()
-    assert "enable-threads" in warning
-
-    with site.uwsgi("django", "--master --enable-threads", "uwsgi-oldest"):
-        site.check_orders()
-        site.check_stop(2)
-    assert not site.warnings()
 
 
 @with_sqlalchemy_2

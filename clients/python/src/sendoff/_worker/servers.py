@@ -67,8 +67,6 @@ def warn_of_unsafe_settings() -> None:
     uwsgi = _uwsgi()
     if uwsgi is None:
         return
-    if not uwsgi.has_threads:
-        _warn_once("Sendoff's handlers run only during requests, because uWSGI's threads are off; set enable-threads")
     if any(uwsgi.opt.get(name, False) not in _OFF for name in ("idle", "cheap")):
         _warn_once(
             "Sendoff's worker handles nothing while uWSGI's options idle and cheap leave only its master running; "
