@@ -167,3 +167,13 @@ async fn a_message_that_always_pauses_its_subscriber_does_not_starve_slower_call
     // Four of the pauses are charged and have ended, and each buys 15 calls.
     assert!(calls(&shop, "new") >= 60, "{}", shop.calls());
 }
+
+#[tokio::test(start_paused = true)]
+async fn failing_messages_leave_half_of_the_time_to_a_backlog_of_one_key() {
+    let backlog = Vec::from_iter((0..300).map(|n| format!("new-{n}")));
+    let shop = Shop::with(&format!("old1 old2 old3 {}", backlog.join(" "))).await;
+    shop.run(&failing(&shop, usize::MAX, RETRIES[0]), 40).await;
+
+    assert!(calls(&shop, "new") >= 160, "{}", shop.calls());
+    assert!(calls(&shop, "old") >= 8, "{}", shop.calls());
+}

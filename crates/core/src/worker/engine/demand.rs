@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::attempt::AttemptResult;
 use super::buffer::Buffer;
 use super::coalesce::Coalescer;
+use super::order::Work;
 use super::poll::Polled;
 use super::results::Results;
 use super::slots::{Run, Slots};
@@ -85,15 +86,25 @@ impl Demand {
     }
 
     /// Returns whether the poll found work that was not expected, and how soon more work is due.
-    pub(super) fn polled(&mut self, polled: &Polled, now: Instant) -> (bool, Duration) {
+    pub(super) fn polled(
+        &mut self,
+        polled: &Polled,
+        slots: &Slots,
+        now: Instant,
+    ) -> (bool, Duration) {
         let backlogs = polled.queues.heads().filter(|head| head.queue.kind.is_backlog());
-        let with_backlog = Vec::from_iter(backlogs.map(|head| head.queue.subscriber));
+        let mut with_backlog = Vec::from_iter(backlogs.map(|head| head.queue.subscriber));
+
+        // A poll does not show the deliveries that wait behind a running one.
+        let running = slots.runs().filter(|run| run.work() == Work::Backlog);
+        with_backlog
+            .extend(running.map(|run| self.setup.subscribers[run.subscriber].name.as_str()));
 
         for (subscriber, supply) in self.setup.subscribers.iter().zip(&mut self.supplies) {
             supply.forget_stored_throttle(polled.began_at);
 
             if !with_backlog.contains(&subscriber.name.as_str()) {
-                supply.order.backlog_is_empty();
+                supply.order.backlog_seems_empty();
             }
         }
 

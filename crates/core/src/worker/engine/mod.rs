@@ -468,7 +468,7 @@ impl Engine {
             }
             Event::Polled(result) => {
                 let polled = result.inspect_err(|_| self.poller.failed(now))?;
-                let (is_news, due_in) = self.demand.polled(&polled, now);
+                let (is_news, due_in) = self.demand.polled(&polled, &self.slots, now);
                 if !self.demand.has_due() {
                     self.results.forget_failed_claims();
                 }

@@ -97,6 +97,8 @@ pub(super) struct WorkOrder {
     paused_at: Option<Instant>,
     /// Whether a new message that started after that has succeeded.
     backlog_gets_through: bool,
+    /// Whether a new message has ended since the backlog last seemed empty.
+    backlog_has_run: bool,
 }
 
 impl WorkOrder {
@@ -110,8 +112,12 @@ impl WorkOrder {
         Some((queue, due_at))
     }
 
-    /// Without a backlog, the failures have delayed nobody.
-    pub(super) fn backlog_is_empty(&mut self) {
+    /// Without a backlog, the failures have delayed nobody. A key's backlog also seems empty between two of its messages.
+    pub(super) fn backlog_seems_empty(&mut self) {
+        if std::mem::take(&mut self.backlog_has_run) {
+            return;
+        }
+
         self.retries_lead = Duration::ZERO;
         self.open_pauses = Duration::ZERO;
     }
@@ -119,6 +125,7 @@ impl WorkOrder {
     pub(super) fn ended(&mut self, work: Work, ending: Ending, started_at: Instant, now: Instant) {
         let took = (now - started_at).max(COST_MIN);
         let follows_pause = self.paused_at < Some(started_at);
+        self.backlog_has_run |= work == Work::Backlog;
 
         match (work, ending) {
             (Work::Backlog, _) => self.retries_lead = self.retries_lead.saturating_sub(took),

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::attempt::AttemptResult;
 use super::buffer::Job;
 use super::call::{Control, call};
-use super::order::SubscriberOrder;
+use super::order::{SubscriberOrder, Work};
 use crate::store::delivery::{DeliveryRow, Transition};
 use crate::worker::handlers::write_turns::{BUSY_MAX, WriteTurn};
 use crate::worker::setup::Setup;
@@ -43,6 +43,11 @@ impl Run {
     /// Takes the result that the handler has set for a job, unless its transaction has stored it.
     pub(super) fn take_result(&self, job: usize) -> Option<String> {
         self.controls.get(job)?.claim.take_delivery_result()
+    }
+
+    pub(super) fn work(&self) -> Work {
+        let is_backlog = self.jobs.iter().all(|job| job.row.queue_kind().is_backlog());
+        if is_backlog { Work::Backlog } else { Work::Retries }
     }
 
     pub(super) fn is_hung(&self, setup: &Setup, now: Instant) -> bool {

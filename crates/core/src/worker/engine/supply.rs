@@ -116,9 +116,7 @@ impl Supply {
         result: &AttemptResult,
         now: Instant,
     ) {
-        let is_backlog = run.jobs.iter().all(|job| job.row.queue_kind().is_backlog());
-        let work = if is_backlog { Work::Backlog } else { Work::Retries };
-        self.order.ended(work, ending(result), run.started_at, now);
+        self.order.ended(run.work(), ending(result), run.started_at, now);
 
         let took = now - run.started_at;
         // The old average is capped, or one long handler would slow down many short ones after it.

@@ -108,7 +108,7 @@ fn failures_are_forgotten_once_the_backlog_is_empty() {
     let mut subscriber = BusySubscriber::new();
     subscriber.run(Work::Retries, 1, SECOND * 60, Ending::Failure);
 
-    subscriber.order.backlog_is_empty();
+    subscriber.order.backlog_seems_empty();
     assert_eq!(subscriber.next(), Work::Retries);
 }
 
