@@ -244,7 +244,8 @@ def test_an_idle_uwsgi_gets_a_warning_and_handles_messages_after_a_request(site)
 @with_sqlalchemy_2
 def test_an_application_in_a_second_interpreter_of_uwsgi_gets_a_warning(site):
     (site.folder / "first.py").write_text("application = print")
-    with site.uwsgi("flask", "--master --module=first --mount=/second=web_app:application"):
+    # The Flask application uses psycopg2, which does not load in a second interpreter.
+    with site.uwsgi("django", "--master --module=first --mount=/second=web_app:application"):
         assert "lazy-apps" in eventually(site.warnings)[0]
 
 

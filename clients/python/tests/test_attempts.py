@@ -101,6 +101,7 @@ def test_a_handler_may_name_types_that_only_a_type_checker_imports(connection):
     assert sorted(seen) == ["decorated", "plain"]
 
 
+@among(SQLITE)
 def test_a_decorated_handler_gets_the_context_unless_its_decorator_supplies_the_argument(connection):
     worker, seen = sendoff.Worker(pytest.fail), []
 

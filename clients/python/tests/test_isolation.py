@@ -115,7 +115,7 @@ def test_sqlite_connections_that_cannot_wait_for_the_relay_get_a_warning(shop, t
             has_probed.append(super().close())
 
     path = shop.url.removeprefix("sqlite:")
-    worker = sendoff.Worker(lambda: closing(Connection(path, timeout)), store=shop.url)
+    worker = sendoff.Worker(lambda: closing(Connection(path, timeout=timeout)), store=shop.url)
     worker.subscribe("s", "t", print)
     with worker:
         eventually(lambda: has_probed)
