@@ -240,12 +240,21 @@ fn gather(
 }
 
 /// Waits until a condition holds, and fails the test on timeout.
-pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
+pub(crate) fn until(what: &str, holds: impl FnMut() -> bool) {
+    assert!(holds_in_time(holds), "waited in vain until {what}");
+}
+
+/// Like [`until`], for a caller that can explain a timeout.
+pub(crate) fn holds_in_time(mut holds: impl FnMut() -> bool) -> bool {
     let begin = Instant::now();
     while !holds() {
-        assert!(begin.elapsed() < TIMEOUT, "waited in vain until {what}");
+        if begin.elapsed() >= TIMEOUT {
+            return false;
+        }
+
         // Many conditions start a process, so a long wait polls less often.
         let pause = begin.elapsed() / 8;
         std::thread::sleep(pause.clamp(Duration::from_millis(5), Duration::from_millis(200)));
     }
+    true
 }

@@ -71,6 +71,9 @@ async fn a_handler_that_lost_its_claim_cannot_commit_at_any_isolation_level(shop
             assert!(result.is_err(), "a handler committed without its claim, at {level:?}");
             assert_eq!(session.count("invoices").await, 0);
 
+            // The driver rolls back in the background. Until then, a claim would skip the locked row.
+            session.run("SELECT seq FROM sendoff_outbox_delivery FOR UPDATE").await;
+
             if keeps_claim {
                 assert_eq!(ids(&shop.claim().await), "", "a timed-out claim blocks its delivery");
                 let release = [Update::new(&row, Release::default().into())];

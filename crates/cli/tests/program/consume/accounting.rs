@@ -11,7 +11,7 @@ use sendoff_conformance::servers::{self, Nats, Proxy, Redis, python};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
-use crate::program::folder::{Folder, until};
+use crate::program::folder::{Folder, holds_in_time, until};
 use crate::program::worker::{Application, run, start};
 
 /// Of each kind, in each of the three rounds.
@@ -121,6 +121,12 @@ fn statuses(folder: &Folder) -> Vec<Value> {
     run(folder, "subscribers")["subscribers"].as_array().unwrap().clone()
 }
 
+fn describe(folder: &Folder, workers: &[Application]) -> String {
+    let mut parts = Vec::from_iter(statuses(folder).iter().map(Value::to_string));
+    parts.extend(workers.iter().map(|worker| worker.relay.err()));
+    parts.join("\n")
+}
+
 fn every_record_is_accounted_for(queue: &Queue, is_shared: bool) {
     let shop = Folder::with_store();
     let folder = Folder::with_store();
@@ -149,10 +155,17 @@ fn every_record_is_accounted_for(queue: &Queue, is_shared: bool) {
     let total = RECORDS * ROUNDS;
     for (subscriber, topic) in subscribers {
         for topic in [topic, &queue.foreign_topic] {
-            until(&format!("{subscriber} has handled {topic}"), || {
+            let is_done = holds_in_time(|| {
                 serve_while_busy(&mut workers);
                 handled(&folder, subscriber, topic) == total
             });
+
+            assert!(
+                is_done,
+                "{subscriber} has handled {} of {total} records of {topic}\n{}",
+                handled(&folder, subscriber, topic),
+                describe(&folder, &workers)
+            );
         }
     }
 

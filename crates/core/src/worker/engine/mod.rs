@@ -383,25 +383,21 @@ impl Engine {
             let decided =
                 decide::before_handler(&self.setup, own, &row, &self.pauses, &self.registry);
 
-            let decision = match decided {
-                Err(decision) => *decision,
-                Ok(message) if !own.coalesces(&row) => {
-                    self.buffer.push(subscriber, row, message);
+            let coalesces = own.coalesces(&row);
+            let window = (coalesces && !self.coalescer.has_chosen(&row))
+                .then(|| decide::rest_of_window(&self.setup, own, &row));
+
+            let decision = match (decided, window.flatten()) {
+                (Err(decision), _) => *decision,
+                (Ok(_), Some(wait)) => Transition::Gather { wait }.into(),
+                (Ok(message), None) => {
+                    if coalesces && self.coalescer.may_be_outdated(&row) {
+                        self.coalescer.add(subscriber, row, message);
+                    } else {
+                        self.buffer.push(subscriber, row, message);
+                    }
                     return self.demand.needs_handler(subscriber, now);
                 }
-                Ok(message) => match decide::rest_of_window(&self.setup, own, &row) {
-                    Some(wait) if !self.coalescer.has_chosen(&row) => {
-                        Transition::Gather { wait }.into()
-                    }
-                    _ if self.coalescer.may_be_outdated(&row) => {
-                        self.coalescer.add(subscriber, row, message);
-                        return self.demand.needs_handler(subscriber, now);
-                    }
-                    _ => {
-                        self.buffer.push(subscriber, row, message);
-                        return self.demand.needs_handler(subscriber, now);
-                    }
-                },
             };
 
             first = self.finish(subscriber, &row, decision, now);

@@ -44,8 +44,8 @@ impl UnwantedMessages {
             empty_pages += u32::from(taken.is_empty());
 
             // The fan-out precedes the requeue, because a relay would read newer messages before these.
-            let originals = Vec::from_iter(taken.iter().map(|one| Original::new(one.seq, None)));
-            setup.deliveries.fan_out(all, &originals).await?;
+            let originals = taken.iter().map(|message| Original::new(message.seq, None));
+            setup.deliveries.fan_out(all, &Vec::from_iter(originals)).await?;
             if !taken.is_empty() {
                 admin.requeue_listed(&taken).await?;
             }
