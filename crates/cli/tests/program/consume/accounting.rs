@@ -78,13 +78,14 @@ impl Queue {
     }
 }
 
-/// Answers the waiting deliveries, and returns their number. A handler refuses the ids that end in `bad`.
+/// Answers the waiting deliveries, and returns their number. A handler refuses the ids that end in `-bad`,
+/// which no UUID does.
 fn serve(applications: &mut [Application]) -> usize {
     let mut answered = 0;
 
     for application in applications {
         for line in application.unread().into_iter().filter(|line| line["type"] == "deliver") {
-            let is_bad = line["messages"][0]["id"].as_str().unwrap().ends_with("bad");
+            let is_bad = line["messages"][0]["id"].as_str().unwrap().ends_with("-bad");
             let outcome = if is_bad { "rejected" } else { "applied" };
 
             application.write(&json!({ "type": "result", "id": line["id"], "outcome": outcome }));
