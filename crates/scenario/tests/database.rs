@@ -11,7 +11,7 @@ use sendoff_core::consumer::{DeliveryClaim, Handled, HandlerError, StepError};
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::memory::MemoryStore;
 use sendoff_core::outbox::{Abort, Transaction};
-use sendoff_core::store::delivery::{DeliveryFilter, DeliveryStore};
+use sendoff_core::store::delivery::{DeliveryFilter, DeliveryRow, DeliveryStore};
 use sendoff_core::time::Clock;
 use sendoff_core::{Inbox, Message, Outbox};
 use sendoff_stores::mysql::{self, MySqlOptions, MySqlStore};
@@ -263,10 +263,12 @@ async fn in_memory(
     }
 
     apply(&mut transaction, writes).await?;
-    if let Some(claim) = claim
-        && !is_held(&*memory.deliveries(), claim).await
-    {
-        return Err(HandlerError::retry("the claim is lost"));
+    if let Some(claim) = claim {
+        // As on the databases, a claim that has timed out allows no commit.
+        let row = claimed_row(&*memory.deliveries(), claim).await;
+        if row.is_none_or(|row| row.has_timed_out) {
+            return Err(HandlerError::retry("the claim is lost"));
+        }
     }
 
     transaction.commit().await?;
@@ -274,11 +276,15 @@ async fn in_memory(
 }
 
 pub(crate) async fn is_held(store: &dyn DeliveryStore, claim: &DeliveryClaim) -> bool {
+    claimed_row(store, claim).await.is_some()
+}
+
+async fn claimed_row(store: &dyn DeliveryStore, claim: &DeliveryClaim) -> Option<DeliveryRow> {
     let mut filter = DeliveryFilter::first(1);
     filter.seqs = vec![claim.seq];
 
     let rows = store.list(&filter).await.unwrap();
-    rows.iter().any(|row| row.claim == Some(claim.token))
+    rows.into_iter().find(|row| row.claim == Some(claim.token))
 }
 
 async fn apply<D, T: BarrierTransaction<D>>(
