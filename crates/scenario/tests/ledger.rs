@@ -27,14 +27,16 @@ pub(crate) const NEVER: Moment = Duration::from_secs(1 << 40);
 pub(crate) const FORWARDED_BATCH: &str = "b0";
 
 /// Far more than three workers need in a second.
-const STORE_CALLS_MAX: u32 = 5_000;
+const STORE_CALLS_MAX: usize = 5_000;
+/// With a tiny backlog, an intake stores each record by itself, and in no virtual time.
+const STORE_CALLS_PER_MESSAGE: usize = 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     started_at: Option<Instant>,
     latest: Moment,
     /// A second since the start, and the workers' calls in it.
-    store_calls: (u64, u32),
+    store_calls: (u64, usize),
     pub(crate) trace: Vec<(Moment, String)>,
     /// The entries that took effect.
     pub(crate) reached: BTreeSet<&'static str>,
@@ -205,7 +207,8 @@ impl Ledger {
         }
 
         self.store_calls.1 += 1;
-        assert!(self.store_calls.1 < STORE_CALLS_MAX, "a worker calls its store in a loop");
+        let calls_max = STORE_CALLS_MAX + STORE_CALLS_PER_MESSAGE * self.sent.len();
+        assert!(self.store_calls.1 < calls_max, "a worker calls its store in a loop");
     }
 
     pub(crate) fn add_sent(&mut self, sent: Sent) {

@@ -234,6 +234,7 @@ fn updates_share_a_backoff(facts: &Facts<'_>, calls: &[&Call]) {
             && call.batch.is_none()
             && call.topic == next.topic
             && facts.is_calm(&between)
+            && !has_abort(facts, &(call.claimed_at..call.span.start))
             && !was_hastened(facts, &call.job.subscriber, &between);
 
         failures = if continues { failures + 1 } else { 0 };

@@ -163,10 +163,10 @@ fn results_are_true(facts: &Facts<'_>, status: &SubscriberStatus, calls: &[&Call
     let Some(schedule) = &status.schedule else { return };
     let is_shown = |time: Option<Timestamp>, call: &Call| {
         // A hung last attempt is quarantined, and so has failed, before it returns.
-        let ended_at = match call.conduct {
-            Conduct::Hangs => call.span.end.min(facts.timeout_at(call)),
-            _ => call.span.end,
-        };
+        // An abort's signal can make it return in another way.
+        let has_hung = call.conduct == Conduct::Hangs || (call.is_overdue && call.is_signalled);
+        let ended_at =
+            if has_hung { call.span.end.min(facts.timeout_at(call)) } else { call.span.end };
         time.is_some_and(|time| time + SECOND > facts.world.origin + ended_at)
     };
     let succeeded_at = schedule.results.succeeded_at;
