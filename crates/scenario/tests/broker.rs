@@ -33,7 +33,7 @@ impl Log {
 }
 
 pub(crate) fn publish(world: &World, message: Message) {
-    world.broker.send_modify(|log| {
+    world.broker.update(|log| {
         log.append(message);
         if world.scenario.intake.contains(&Intake::Duplicate) {
             log.append(fastrand::choice(&log.records).unwrap().clone());
@@ -56,7 +56,7 @@ impl Reader {
             return 0;
         }
 
-        let log = self.world.broker.borrow();
+        let log = self.world.broker.get();
         log.unacknowledged.first().copied().unwrap_or(log.records.len())
     }
 }
@@ -87,10 +87,10 @@ impl Feed for Reader {
             return Err(Error::new(ErrorKind::Unreachable, "calling the broker"));
         }
 
-        let mut log = self.world.broker.subscribe();
-        drop(timeout(Duration::from_secs(1), log.wait_for(|log| log.records.len() > start)).await);
+        let has_more = self.world.broker.until(|log| log.records.len() > start);
+        drop(timeout(Duration::from_secs(1), has_more).await);
 
-        let log = log.borrow();
+        let log = self.world.broker.get();
         let end = log.records.len().min(start + max);
         *self.next_offset.lock().unwrap() = Some(end);
 
@@ -101,7 +101,7 @@ impl Feed for Reader {
     }
 
     async fn acknowledge(&self, offset: &usize) -> Result<()> {
-        self.world.broker.send_modify(|log| _ = log.unacknowledged.remove(offset));
+        self.world.broker.update(|log| _ = log.unacknowledged.remove(offset));
         Ok(())
     }
 

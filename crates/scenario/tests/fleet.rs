@@ -18,6 +18,7 @@ use crate::handler::Model;
 use crate::ledger::{NEVER, Process};
 use crate::link::Link;
 use crate::scenario::Definition;
+use crate::signal::Signal;
 use crate::simulated::SimulatedSqlite;
 use crate::world::World;
 
@@ -34,7 +35,7 @@ pub(crate) enum Life {
 #[derive(Debug, Clone)]
 pub(crate) struct Host {
     pub(crate) world: Arc<World>,
-    pub(crate) life: watch::Sender<Life>,
+    pub(crate) life: Arc<Signal<Life>>,
     /// The worker's place in the ledger.
     pub(crate) process: usize,
     pub(crate) is_first_deploy: bool,
@@ -44,7 +45,7 @@ pub(crate) struct Host {
 
 /// A worker that is started again whenever it dies.
 struct Replica {
-    life: watch::Sender<Life>,
+    life: Arc<Signal<Life>>,
     stop: watch::Sender<bool>,
     supervisor: JoinHandle<()>,
 }
@@ -68,7 +69,7 @@ impl Fleet {
     fn host(&self, place: usize) -> Host {
         Host {
             world: self.world.clone(),
-            life: watch::Sender::new(Life::Running),
+            life: Arc::new(Signal::new(Life::Running)),
             process: 0,
             is_first_deploy: self.is_first_deploy,
             version: self.version,
@@ -115,10 +116,10 @@ impl Fleet {
 
         let mut remaining = Duration::ZERO;
         match fault {
-            Fault::Kill => drop(victim.life.send_replace(Life::Killed)),
-            Fault::Freeze if *victim.life.borrow() != Life::Running => return,
+            Fault::Kill => victim.life.set(Life::Killed),
+            Fault::Freeze if *victim.life.get() != Life::Running => return,
             Fault::Freeze => {
-                victim.life.send_replace(Life::Frozen(length));
+                victim.life.set(Life::Frozen(length));
                 remaining = length;
             }
             Fault::Outage | Fault::LostReplies | Fault::TargetOutage => remaining = length,
@@ -153,7 +154,7 @@ impl Fleet {
 impl Host {
     async fn supervise(mut self, stop: watch::Receiver<bool>) {
         while !*stop.borrow() {
-            self.life.send_replace(Life::Running);
+            self.life.set(Life::Running);
             self.record_start();
             self.run(stop.clone()).await;
             self.record_end();
@@ -165,7 +166,7 @@ impl Host {
     }
 
     async fn run(&self, mut stop: watch::Receiver<bool>) {
-        let mut life = self.life.subscribe();
+        let mut state = *self.life.get();
         let mut running = Box::pin(self.worker().run(async {
             tokio::select! {
                 biased;
@@ -177,11 +178,11 @@ impl Host {
         loop {
             tokio::select! {
                 biased;
-                _ = life.changed() => {}
+                () = self.life.until(|life| *life != state) => {}
                 _ = &mut running => return,
             }
 
-            let state = *life.borrow();
+            state = *self.life.get();
             match state {
                 Life::Killed => return,
                 Life::Frozen(time) => sleep(time).await,
@@ -191,7 +192,7 @@ impl Host {
     }
 
     pub(crate) async fn crashed(&self) {
-        self.life.subscribe().wait_for(|life| *life == Life::Crashed).await.unwrap();
+        self.life.until(|life| *life == Life::Crashed).await;
     }
 
     fn record_start(&mut self) {
@@ -204,7 +205,7 @@ impl Host {
     }
 
     fn record_end(&self) {
-        let life = *self.life.borrow();
+        let life = *self.life.get();
         let mut ledger = self.world.ledger();
         let now = ledger.note(format!("worker {} ends: {life:?}", self.process));
         ledger.processes[self.process].span.end = now;

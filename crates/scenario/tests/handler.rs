@@ -217,7 +217,7 @@ impl Model {
 
     fn choose(&self, ledger: &mut Ledger, call: &Call) -> Conduct {
         let Definition { habits, give_up_habits, .. } = &self.definition;
-        if *self.host.world.is_healed.borrow() {
+        if *self.host.world.is_healed.get() {
             return Conduct::Succeeds;
         }
 
@@ -252,7 +252,7 @@ impl Model {
         };
         let returns = world.scenario.has(Feature::ReturnsAtSignal);
         let throws = world.scenario.has(Feature::ThrowsAtSignal) && (!returns || fastrand::bool());
-        let mut is_healed = world.is_healed.subscribe();
+        let was_healed = *world.is_healed.get();
 
         let conduct = tokio::select! {
             biased;
@@ -260,7 +260,7 @@ impl Model {
             () = any_signal(deliveries), if throws || returns => {
                 if throws { Conduct::Fails } else { Conduct::Succeeds }
             }
-            _ = is_healed.changed() => conduct,
+            () = world.is_healed.until(|is_healed| *is_healed), if !was_healed => conduct,
             () = sleep(time) => conduct,
         };
         if world.suffers(Fault::Outage) { Conduct::Disconnects } else { conduct }
@@ -282,17 +282,15 @@ impl Model {
             Conduct::Disconnects => failed(PublishClass::Lost),
             Conduct::Abandons => Outcome::Cancelled,
             Conduct::Crashes => {
-                self.host.life.send_if_modified(|life| {
-                    let is_alive = *life != Life::Killed;
-                    if is_alive {
+                self.host.life.update(|life| {
+                    if *life != Life::Killed {
                         *life = Life::Crashed;
                     }
-                    is_alive
                 });
                 Outcome::Crashed
             }
             Conduct::KillsWorker => {
-                self.host.life.send_replace(Life::Killed);
+                self.host.life.set(Life::Killed);
                 std::future::pending().await
             }
         })

@@ -29,6 +29,7 @@ mod rules;
 mod scenario;
 mod seeds;
 mod sender;
+mod signal;
 mod simulated;
 mod view;
 mod world;

@@ -24,7 +24,7 @@ const TIME_MAX: Duration = Duration::from_secs(150);
 
 pub(crate) async fn run(world: &World, mut fleet: Fleet) {
     let healed_at = world.ledger().note("the handlers are fixed".to_owned());
-    world.is_healed.send_replace(true);
+    world.is_healed.set(true);
     for command in [Command::Resume, Command::RemoveAndExcuse] {
         Operation::new(world, command).on_anything(&[]).await;
     }
@@ -92,7 +92,7 @@ async fn remaining_work(world: &World, rows: &[Row], healed_at: Moment) -> Optio
     if let Some(row) = rows.iter().find(|row| !is_newest_tick(row)) {
         return Some(format!("{} stays {:?}", row.job, row.state));
     }
-    if let Some(message) = world.broker.borrow().first_unacknowledged() {
+    if let Some(message) = world.broker.get().first_unacknowledged() {
         return Some(format!("{} stays at the broker", message.id()));
     }
     if let Some(message) = quarantine.first() {

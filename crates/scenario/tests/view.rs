@@ -127,7 +127,7 @@ async fn batches(world: &World) -> Vec<BatchView> {
 
         let id = BarrierId::new(&status.id).unwrap();
         let mut members = Vec::new();
-        if has_changed || *world.is_healed.borrow() {
+        if has_changed || *world.is_healed.get() {
             for which in [Which::Pending, Which::Missing, Which::Resolved] {
                 let page = Page { id: id.clone(), which, after: None, limit: ROWS_MAX, only: None };
                 members.extend(barriers.barrier_outcomes(&page).await.unwrap().unwrap().members);

@@ -7,7 +7,6 @@ use sendoff_core::backend::Store;
 use sendoff_core::store::Retention;
 use sendoff_core::store::delivery::Subscribers;
 use sendoff_core::time::{Clock, Timestamp};
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use crate::broker::Log;
@@ -16,6 +15,7 @@ use crate::entries::{Fault, Feature, Setting};
 use crate::fleet::Fleet;
 use crate::ledger::Ledger;
 use crate::scenario::{Definition, Event, RETIRED, Scenario, TOPICS};
+use crate::signal::Signal;
 use crate::{details, operator, recovery, sender, view};
 
 /// Longer than any scenario.
@@ -31,8 +31,8 @@ pub(crate) struct World {
     /// The time of the ledger's first moment.
     pub(crate) origin: Timestamp,
     /// True once every handler succeeds.
-    pub(crate) is_healed: watch::Sender<bool>,
-    pub(crate) broker: watch::Sender<Log>,
+    pub(crate) is_healed: Signal<bool>,
+    pub(crate) broker: Signal<Log>,
     ledger: Mutex<Ledger>,
 }
 
@@ -66,8 +66,8 @@ impl World {
 
         Arc::new(Self {
             origin: clock.now(),
-            is_healed: watch::Sender::new(false),
-            broker: watch::Sender::default(),
+            is_healed: Signal::new(false),
+            broker: Signal::default(),
             ledger: Mutex::new(ledger),
             scenario,
             database,
