@@ -57,6 +57,38 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_abort (
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC;
 -- end of statement
 SET @sendoff_sql = IF(EXISTS (SELECT 1 FROM information_schema.columns
+    WHERE table_schema = DATABASE() AND table_name = 'sendoff_outbox_delivery' AND column_name = 'group_name'),
+    'DO 0', 'ALTER TABLE sendoff_outbox_delivery ADD COLUMN group_name VARBINARY(64)');
+-- end of statement
+PREPARE sendoff_statement FROM @sendoff_sql;
+-- end of statement
+EXECUTE sendoff_statement;
+-- end of statement
+DEALLOCATE PREPARE sendoff_statement;
+-- end of statement
+SET @sendoff_sql = IF(EXISTS (SELECT 1 FROM information_schema.statistics
+    WHERE table_schema = DATABASE() AND table_name = 'sendoff_outbox_delivery' AND index_name = 'by_group'),
+    'DO 0', 'ALTER TABLE sendoff_outbox_delivery ADD INDEX by_group (queue, group_name, ready_at)');
+-- end of statement
+PREPARE sendoff_statement FROM @sendoff_sql;
+-- end of statement
+EXECUTE sendoff_statement;
+-- end of statement
+DEALLOCATE PREPARE sendoff_statement;
+-- end of statement
+CREATE TABLE IF NOT EXISTS sendoff_outbox_limit (
+    name       VARBINARY(160) NOT NULL,
+    version    BIGINT NOT NULL,
+    next_at    BIGINT NOT NULL,
+    changed_at BIGINT NOT NULL,
+    claim      BIGINT NOT NULL,
+    details    LONGBLOB NOT NULL,
+    tickets    LONGBLOB NOT NULL,
+    PRIMARY KEY (name, version),
+    INDEX by_changed_at (changed_at)
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC;
+-- end of statement
+SET @sendoff_sql = IF(EXISTS (SELECT 1 FROM information_schema.columns
     WHERE table_schema = DATABASE() AND table_name = 'sendoff_barrier' AND column_name = 'continuation_headers'),
     'DO 0', 'ALTER TABLE sendoff_barrier ADD COLUMN continuation_headers MEDIUMBLOB');
 -- end of statement
@@ -66,7 +98,7 @@ EXECUTE sendoff_statement;
 -- end of statement
 DEALLOCATE PREPARE sendoff_statement;
 -- end of statement
-INSERT INTO sendoff_schema_version VALUES (12, x'36346138303035323934393936646130', IF(EXISTS (SELECT 1 FROM information_schema.statistics
+INSERT INTO sendoff_schema_version VALUES (12, x'31313562313138366239623364366262', IF(EXISTS (SELECT 1 FROM information_schema.statistics
     WHERE table_schema = DATABASE() AND table_name = 'sendoff_outbox'
       AND index_name = 'sendoff_unique_id'), 4, 1), TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)))
          ON DUPLICATE KEY UPDATE usable_from = IF(EXISTS (SELECT 1 FROM information_schema.statistics

@@ -92,6 +92,30 @@ BEGIN
             'reading bodies needs SELECT on the columns headers and body of the tables outbox and outbox_delivery';
     END IF;
 END $$;
+-- A worker gives a delivery its group if the subscriber has the option group_by. Only those deliveries enter the index.
+ALTER TABLE sendoff.outbox_delivery ADD COLUMN IF NOT EXISTS group_name text COLLATE "C";
+-- With the expression in its queries, the planner cannot use the index of all ready deliveries instead.
+CREATE INDEX IF NOT EXISTS outbox_delivery_group ON sendoff.outbox_delivery (queue, group_name, coalesce(ready_at, -1), seq)
+    WHERE group_name IS NOT NULL AND coalesce(ready_at, -1) >= 0;
+
+-- The state of each limit, and of each group's limit. Any row may be deleted.
+-- A change adds a row with the next version, so a reader finds it before the dead rows that an open snapshot keeps.
+CREATE TABLE IF NOT EXISTS sendoff.outbox_limit (
+    version    bigint NOT NULL,
+    -- The earliest time of the next start.
+    next_at    bigint NOT NULL,
+    changed_at bigint NOT NULL,
+    -- The claim of the write that added this version.
+    claim      bigint NOT NULL,
+    name       text COLLATE "C" NOT NULL,
+    -- JSON: the latest grant, and the subscribers that wait for their turn.
+    details    text NOT NULL,
+    -- The subscribers and claims whose handlers may be running.
+    tickets    text NOT NULL,
+    PRIMARY KEY (name, version)
+) WITH (vacuum_truncate = false);
+-- The condition limits the index to the queries that name its column.
+CREATE INDEX IF NOT EXISTS outbox_limit_changed_at ON sendoff.outbox_limit (changed_at) WHERE changed_at >= 0;
 -- Generated from crates/stores/src/sql/delivery/application, which explains these statements.
 
 CREATE OR REPLACE FUNCTION sendoff.outbox_list_messages(subscriber text DEFAULT NULL, state text DEFAULT NULL, topic text DEFAULT NULL,
@@ -622,10 +646,11 @@ DECLARE
 BEGIN
     FOR g IN
         SELECT v.added, a.grantee::regrole AS grantee
-          FROM (VALUES ('outbox_delivery', 'SELECT', 'SELECT ON sendoff.outbox_result, sendoff.outbox_abort'),
-                       ('outbox_outcome', 'DELETE', 'DELETE ON sendoff.outbox_result, sendoff.outbox_abort'),
+          FROM (VALUES ('outbox_delivery', 'SELECT', 'SELECT ON sendoff.outbox_result, sendoff.outbox_abort, sendoff.outbox_limit'),
+                       ('outbox_outcome', 'DELETE', 'DELETE ON sendoff.outbox_result, sendoff.outbox_abort, sendoff.outbox_limit'),
                        ('outbox_worker', 'INSERT', 'UPDATE (settled_at) ON sendoff.outbox_abort'),
-                       ('outbox_delivery', 'DELETE', 'UPDATE (claimed_at, started_at) ON sendoff.outbox_delivery'),
+                       ('outbox_worker', 'INSERT', 'INSERT, UPDATE ON sendoff.outbox_limit'),
+                       ('outbox_delivery', 'DELETE', 'UPDATE (claimed_at, started_at, group_name) ON sendoff.outbox_delivery'),
                        ('outbox_delivery', 'DELETE', 'EXECUTE ON FUNCTION sendoff.outbox_abort')) AS v (object, privilege_type, added)
           JOIN pg_catalog.pg_class c ON c.relnamespace = to_regnamespace('sendoff') AND c.relname = v.object
           JOIN aclexplode(c.relacl) AS a ON a.privilege_type = v.privilege_type AND a.grantee <> 0
@@ -1094,7 +1119,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
 END $$;
 PERFORM set_config('standard_conforming_strings', caller_strings, true);
 END;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (16, '01de7a2a17fa523189f08aa227f969a2', 2);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (16, '006ae9b8c69e74c492dbdadf8f471150', 2);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN

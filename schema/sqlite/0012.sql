@@ -7,6 +7,8 @@ ALTER TABLE sendoff_outbox_delivery ADD COLUMN claimed_at INTEGER;
 -- end of statement
 ALTER TABLE sendoff_outbox_delivery ADD COLUMN started_at INTEGER;
 -- end of statement
+ALTER TABLE sendoff_outbox_delivery ADD COLUMN group_name TEXT;
+-- end of statement
 ALTER TABLE sendoff_outbox_outcome ADD COLUMN created_at INTEGER;
 -- end of statement
 ALTER TABLE sendoff_outbox_outcome ADD COLUMN started_at INTEGER;
@@ -44,7 +46,23 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_abort (
 -- end of statement
 CREATE INDEX IF NOT EXISTS sendoff_outbox_abort_settled_at ON sendoff_outbox_abort (settled_at, id);
 -- end of statement
-INSERT OR IGNORE INTO sendoff_schema_version (version, applied_at, checksum) VALUES (12, CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000, 'e52f3b09948e10db');
+CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_group ON sendoff_outbox_delivery (queue, group_name, ready_at)
+    WHERE group_name IS NOT NULL AND ready_at IS NOT NULL;
+-- end of statement
+CREATE TABLE IF NOT EXISTS sendoff_outbox_limit (
+    name       TEXT NOT NULL,
+    version    INTEGER NOT NULL,
+    next_at    INTEGER NOT NULL,
+    changed_at INTEGER NOT NULL,
+    claim      INTEGER NOT NULL,
+    details    TEXT NOT NULL,
+    tickets    TEXT NOT NULL,
+    PRIMARY KEY (name, version)
+) WITHOUT ROWID;
+-- end of statement
+CREATE INDEX IF NOT EXISTS sendoff_outbox_limit_changed_at ON sendoff_outbox_limit (changed_at);
+-- end of statement
+INSERT OR IGNORE INTO sendoff_schema_version (version, applied_at, checksum) VALUES (12, CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000, 'e69bbb13598f8307');
 -- end of statement
 UPDATE sendoff_schema_version SET usable_from = 2 WHERE version = 12;
 -- end of statement

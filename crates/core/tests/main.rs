@@ -8,6 +8,7 @@ mod cron;
 mod feed;
 mod idle;
 mod intake;
+mod limits;
 mod memory;
 mod precedence;
 mod reactor;

@@ -169,6 +169,21 @@ async fn a_message_that_always_pauses_its_subscriber_does_not_starve_slower_call
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_quick_backlog_that_is_claimed_ahead_does_not_wait_among_slow_failures() {
+    let backlog = Vec::from_iter((0..300).map(|n| format!("new-{n}")));
+    let shop = Shop::with(&format!("old1 old2 old3 {}", backlog.join(" "))).await;
+    let email = shop.email(async |_, delivery, _| {
+        let is_old = delivery.message.id().starts_with("old");
+        sleep(if is_old { SECOND } else { SECOND / 500 }).await;
+        if is_old { Err(HandlerError::retry("down")) } else { Ok(()) }
+    });
+
+    // The first attempts take three seconds, and the backlog is owed more time than it needs after one retry.
+    shop.run(&email.concurrency(1).backoff_first(SECOND / 10).backoff_max(SECOND / 10), 7).await;
+    assert_eq!(calls(&shop, "new"), 300, "{}", shop.calls());
+}
+
+#[tokio::test(start_paused = true)]
 async fn failing_messages_leave_half_of_the_time_to_a_backlog_of_one_key() {
     let backlog = Vec::from_iter((0..300).map(|n| format!("new-{n}")));
     let shop = Shop::with(&format!("old1 old2 old3 {}", backlog.join(" "))).await;

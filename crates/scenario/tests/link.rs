@@ -7,18 +7,18 @@ use std::time::Duration;
 use async_trait::async_trait;
 use sendoff_core::store::RetainedMessage;
 use sendoff_core::store::delivery::{
-    Abort, AbortStore, Attempts, BatchMember, BatchStore, Change, Claims, DeliveryCount,
-    DeliveryFilter, DeliveryRow, DeliveryStore, EndedDelivery, Exchange, Followers, HandlingStore,
-    HistoryOf, Incoming, IntakeStore, MemberResult, MemberStore, Original, Peers, Period, Queues,
-    ScheduleChange, ScheduleState, ScheduleStore, Snapshot, SubscriberAdmin, Subscribers,
-    UndeliveredMember, Update, WorkerReport,
+    Abort, AbortStore, Assigned, Attempts, BatchMember, BatchStore, Change, Claims, DeliveryCount,
+    DeliveryFilter, DeliveryRow, DeliveryStore, EndedDelivery, Exchange, Followers, GrantStore,
+    HandlingStore, HistoryOf, Holder, Incoming, IntakeStore, MemberResult, MemberStore, Original,
+    Peers, Period, QueueFront, QueueScan, Queues, ScheduleChange, ScheduleState, ScheduleStore,
+    Snapshot, StoredLimit, SubscriberAdmin, Subscribers, UndeliveredMember, Update, WorkerReport,
 };
 use sendoff_core::time::Timestamp;
 use sendoff_core::{Error, ErrorKind, Message, PublishError, Publisher, Result};
 use tokio::time::sleep;
 
 use crate::entries::{Command, Effect, Fault, Feature};
-use crate::ledger::{Act, Claim, Expiry};
+use crate::ledger::{Act, Claim, Expiry, Job, Moment};
 use crate::view::{ROWS_MAX, Row};
 use crate::world::World;
 
@@ -62,12 +62,35 @@ impl Link {
         self.store.aborts().unwrap()
     }
 
+    fn grant_store(&self) -> &dyn GrantStore {
+        self.store.grants().unwrap()
+    }
+
     fn intake_store(&self) -> &dyn IntakeStore {
         self.store.intake().unwrap()
     }
 
     fn schedule_store(&self) -> &dyn ScheduleStore {
         self.store.schedules().unwrap()
+    }
+
+    fn record_claims(&self, exchange: &Exchange, rows: &[DeliveryRow], at: Moment) {
+        let process = self.process;
+        let mut ledger = self.world.ledger();
+        let statement = at..ledger.now();
+
+        for row in rows {
+            let continued_line = row.line.filter(|line| exchange.successors.contains(line));
+            let predecessor = continued_line.and_then(|line| {
+                let mut claims = ledger.claims.iter();
+                claims.rfind(|claim| claim.line == Some(line) && claim.process == process)
+            });
+            let granted = predecessor.map_or(&statement, |claim| &claim.granted).clone();
+
+            let job = Job::new(&row.subscriber, &row.names.id);
+            let DeliveryRow { seq, line, claim: token, .. } = *row;
+            ledger.claims.push(Claim { job, seq, line, token, process, at, granted });
+        }
     }
 
     /// Stores the updates, and records the discards among them. A worker discards only what has expired.
@@ -135,8 +158,7 @@ forward! {
             let at = self.world.ledger().now();
             let claims = self.store.exchange(exchange).await?;
 
-            let made = claims.rows.iter().map(|row| Claim { seq: row.seq, token: row.claim, at });
-            self.world.ledger().claims.extend(made);
+            self.record_claims(exchange, &claims.rows, at);
             Ok(claims)
         };
         self.call(statement).await
@@ -159,6 +181,10 @@ forward! {
     }
 
     fn aborts(&self) -> Option<&dyn AbortStore> {
+        Some(self)
+    }
+
+    fn grants(&self) -> Option<&dyn GrantStore> {
         Some(self)
     }
 
@@ -188,6 +214,16 @@ forward! {
         pending_aborts(after_id: [&str], rows_max: [u32]) -> Vec<Abort>;
         aborted_deliveries(ids: [&[&str]]) -> Vec<DeliveryRow>;
         settle_aborts(aborts: [&[(&Abort, Vec<&str>)]]) -> ();
+    }
+}
+
+forward! {
+    GrantStore to grant_store {
+        fronts(scans: [&[QueueScan]]) -> Vec<QueueFront>;
+        limits(names: [&[String]]) -> (Timestamp, Vec<StoredLimit>);
+        holders(claims: [&[i64]]) -> Vec<Holder>;
+        assign_groups(subscriber: [&str], header: [&str], after: [i64]) -> Assigned;
+        largest_groups(subscriber: [&str], count_max: [u32], groups_max: [usize]) -> Vec<(String, u64)>;
     }
 }
 

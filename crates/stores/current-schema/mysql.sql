@@ -275,8 +275,10 @@ CREATE TABLE sendoff_outbox_delivery (
     created_at bigint,
     claimed_at bigint,
     started_at bigint,
+    group_name varbinary(64),
     PRIMARY KEY (seq),
     INDEX by_claim (claim),
+    INDEX by_group (queue, group_name, ready_at),
     INDEX by_id (id),
     INDEX by_key (key),
     INDEX by_line (line),
@@ -289,6 +291,18 @@ CREATE TABLE sendoff_outbox_fanned_out (
     seq bigint NOT NULL,
     created_at bigint NOT NULL,
     PRIMARY KEY (seq, created_at)
+);
+
+CREATE TABLE sendoff_outbox_limit (
+    name varbinary(160) NOT NULL,
+    version bigint NOT NULL,
+    next_at bigint NOT NULL,
+    changed_at bigint NOT NULL,
+    claim bigint NOT NULL,
+    details longblob NOT NULL,
+    tickets longblob NOT NULL,
+    PRIMARY KEY (name, version),
+    INDEX by_changed_at (changed_at)
 );
 
 CREATE TABLE sendoff_outbox_outcome (

@@ -330,9 +330,11 @@ CREATE TABLE sendoff.outbox_delivery (
     created_at bigint,
     claimed_at bigint,
     started_at bigint,
+    group_name text COLLATE "C",
     CONSTRAINT outbox_delivery_pkey PRIMARY KEY (seq)
 ) WITH (autovacuum_vacuum_scale_factor=0.02, autovacuum_vacuum_threshold=10000, vacuum_truncate=false);
 CREATE INDEX outbox_delivery_claim ON sendoff.outbox_delivery USING btree (claim) WHERE claim IS NOT NULL;
+CREATE INDEX outbox_delivery_group ON sendoff.outbox_delivery USING btree (queue, group_name, COALESCE(ready_at, '-1'::integer::bigint), seq) WHERE group_name IS NOT NULL AND COALESCE(ready_at, '-1'::integer::bigint) >= 0;
 CREATE INDEX outbox_delivery_id ON sendoff.outbox_delivery USING btree (id, seq) WHERE id IS NOT NULL;
 CREATE INDEX outbox_delivery_key ON sendoff.outbox_delivery USING btree (key, seq) WHERE key IS NOT NULL;
 CREATE INDEX outbox_delivery_line ON sendoff.outbox_delivery USING btree (line, seq) WHERE line IS NOT NULL;
@@ -354,6 +356,18 @@ CREATE TABLE sendoff.outbox_floor (
     CONSTRAINT outbox_floor_pkey PRIMARY KEY (seq)
 ) WITH (vacuum_truncate=false);
 CREATE INDEX outbox_floor_line ON sendoff.outbox_floor USING btree (line, seq) WHERE line IS NOT NULL;
+
+CREATE TABLE sendoff.outbox_limit (
+    version bigint NOT NULL,
+    next_at bigint NOT NULL,
+    changed_at bigint NOT NULL,
+    claim bigint NOT NULL,
+    name text COLLATE "C" NOT NULL,
+    details text NOT NULL,
+    tickets text NOT NULL,
+    CONSTRAINT outbox_limit_pkey PRIMARY KEY (name, version)
+) WITH (vacuum_truncate=false);
+CREATE INDEX outbox_limit_changed_at ON sendoff.outbox_limit USING btree (changed_at) WHERE changed_at >= 0;
 
 CREATE TABLE sendoff.outbox_outcome (
     seq bigint NOT NULL,

@@ -332,8 +332,10 @@ CREATE TABLE sendoff_outbox_delivery (
     give_up           TEXT,
     headers           TEXT NOT NULL,
     body              BLOB NOT NULL
-, first_seq INTEGER, inherited_failures INTEGER, inherited_since INTEGER, overtaken INTEGER, created_at INTEGER, claimed_at INTEGER, started_at INTEGER);
+, first_seq INTEGER, inherited_failures INTEGER, inherited_since INTEGER, overtaken INTEGER, created_at INTEGER, claimed_at INTEGER, started_at INTEGER, group_name TEXT);
 CREATE INDEX sendoff_outbox_delivery_claim ON sendoff_outbox_delivery (claim) WHERE claim IS NOT NULL;
+CREATE INDEX sendoff_outbox_delivery_group ON sendoff_outbox_delivery (queue, group_name, ready_at)
+    WHERE group_name IS NOT NULL AND ready_at IS NOT NULL;
 CREATE INDEX sendoff_outbox_delivery_id ON sendoff_outbox_delivery (id);
 CREATE INDEX sendoff_outbox_delivery_key ON sendoff_outbox_delivery (key) WHERE key IS NOT NULL;
 CREATE INDEX sendoff_outbox_delivery_line ON sendoff_outbox_delivery (line) WHERE line IS NOT NULL;
@@ -346,6 +348,22 @@ CREATE TABLE sendoff_outbox_fanned_out (
     created_at INTEGER NOT NULL,
     PRIMARY KEY (seq, created_at)
 ) WITHOUT ROWID;
+
+CREATE TABLE sendoff_outbox_limit (
+    name       TEXT NOT NULL,
+    version    INTEGER NOT NULL,
+    -- The earliest time of the next start.
+    next_at    INTEGER NOT NULL,
+    changed_at INTEGER NOT NULL,
+    -- The claim of the write that added this version.
+    claim      INTEGER NOT NULL,
+    -- JSON: the latest grant, and the subscribers that wait for their turn.
+    details    TEXT NOT NULL,
+    -- The subscribers and claims whose handlers may be running.
+    tickets    TEXT NOT NULL,
+    PRIMARY KEY (name, version)
+) WITHOUT ROWID;
+CREATE INDEX sendoff_outbox_limit_changed_at ON sendoff_outbox_limit (changed_at);
 
 CREATE TABLE sendoff_outbox_outcome (
     seq        INTEGER PRIMARY KEY,

@@ -14,6 +14,7 @@ mod handler_cases;
 mod intake;
 mod invalid_values;
 mod large_writes;
+mod limits;
 mod listing;
 mod message_status;
 mod mysql;

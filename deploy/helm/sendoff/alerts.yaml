@@ -113,11 +113,18 @@ groups:
       - alert: SubscriberLags
         expr: >-
           max by (subscriber) (sendoff_subscriber_lag_seconds{job="sendoff"}) > 300
-          unless on (subscriber) sendoff_subscriber_state{job="sendoff", state=~"removed|paused|no_worker|blocked|stuck"} > 0
+          unless on (subscriber) sendoff_subscriber_state{job="sendoff", state=~"removed|paused|no_worker|blocked|stuck|limited"} > 0
           unless on (subscriber) sendoff_schedule_overdue_seconds{job="sendoff"} > 300
         for: 2m
         labels: { severity: warning }
         annotations: { summary: "Subscriber {{ $labels.subscriber }} is {{ $value | humanizeDuration }} behind" }
+      - alert: SubscriberWaitsForLimit
+        expr: >-
+          max by (subscriber) (sendoff_subscriber_lag_seconds{job="sendoff"}) > 300
+          and on (subscriber) max_over_time(sendoff_subscriber_state{job="sendoff", state="limited"}[1m]) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations: { summary: "A message of subscriber {{ $labels.subscriber }} has waited {{ $value | humanizeDuration }} for its limit" }
       - alert: SubscriberHasBlockedKey
         expr: max by (subscriber) (sendoff_subscriber_state{job="sendoff", state="key_blocked"}) > 0
         for: 1m

@@ -1,7 +1,7 @@
 """A worker with the subscribers that its arguments name.
 
 `report` is a schedule, and `audit` accepts everything. The others obey each body until `fixed` exists.
-`remote` reads from the URL in the file `broker`.
+`remote` reads from the URL in the file `broker`. The file `rate` limits `mail` to that many starts a minute.
 """
 
 import sqlite3
@@ -51,7 +51,17 @@ if __name__ == "__main__":
         handler = obey if name != "audit" else lambda _pool, _message: None
         broker = Path("broker").read_text() if name == "remote" else None
         hour = timedelta(hours=1)
+        limit = None
+        if name == "mail" and Path("rate").exists():
+            limit = sendoff.Limit("mailer", rate=int(Path("rate").read_text()), per=timedelta(minutes=1))
         worker.subscribe(
-            name, "orders", handler, transaction=False, concurrency=int(concurrency), timeout=hour, broker=broker
+            name,
+            "orders",
+            handler,
+            transaction=False,
+            concurrency=int(concurrency),
+            timeout=hour,
+            broker=broker,
+            limit=limit,
         )
     worker.run()

@@ -282,6 +282,19 @@ def slow_subscriber(outbox: Outbox) -> Steps:
     outbox.worker(concurrency=50)
 
 
+@fires("SubscriberWaitsForLimit:mail", "OutboxLags")
+def limited_subscriber(outbox: Outbox) -> Steps:
+    outbox.worker("audit")
+    (outbox.folder / "rate").write_text("1")
+    limited = outbox.worker("mail", scraped=False)
+    outbox.send(*["204"] * 100)
+    yield
+    assert "waits for its limit mailer" in outbox.sendoff("subscribers")
+    (outbox.folder / "rate").write_text("10000")
+    outbox.worker("mail", scraped=False)
+    stop(limited)
+
+
 @fires("SubscriberHasNoWorker:mail", "OutboxLags")
 def retired_subscriber(outbox: Outbox) -> Steps:
     outbox.worker("audit")

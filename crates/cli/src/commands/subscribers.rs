@@ -141,12 +141,37 @@ fn brokers(all: &[Subscriber]) -> Option<String> {
     (!rows.is_empty()).then(|| table(&columns, &rows))
 }
 
+/// A row for each subscriber with a limit or groups, if there is any.
+fn limits(all: &[Subscriber]) -> Option<String> {
+    let limited = || all.iter().filter_map(|one| Some((&one.name, one.limits.as_ref()?)));
+    let rows = Vec::from_iter(limited().map(|(name, limits)| {
+        let [limit, group_limit] = [&limits.limit, &limits.group_limit]
+            .map(|limit| limit.as_ref().map(|limit| &*limit.description));
+        let cells = [limit, limits.usage.as_deref(), limits.group_by.as_deref(), group_limit];
+        [name.clone()].into_iter().chain(cells.map(cell)).collect()
+    }));
+
+    let headings = ["name", "limit", "used", "groups by", "limit of each group"];
+    let mut text = (!rows.is_empty()).then(|| table(&headings, &rows))?;
+
+    for (name, limits) in limited() {
+        if let Some(largest) = limits.largest_text() {
+            text += &format!("largest groups of {}: {}\n", shown(name), shown(&largest));
+        }
+        if let Some(warning) = limits.warning() {
+            text += &format!("subscriber {}: {warning}\n", shown(name));
+        }
+    }
+    Some(text)
+}
+
 async fn list(configuration: &Configuration, store: &Store, format: Format) -> CommandResult {
     let (registered, all) = read(configuration, store).await?;
     let all = Vec::from_iter(all.iter().map(Subscriber::from));
     let mut text = if all.is_empty() { "no subscribers".to_owned() } else { rows(&all) };
     text.extend(schedules(&all).map(|schedules| format!("\n{schedules}")));
     text.extend(brokers(&all).map(|brokers| format!("\n{brokers}")));
+    text.extend(limits(&all).map(|limits| format!("\n{limits}")));
     if !all.is_empty() && registered.has_targets() && !has_live_target(store).await {
         text.push_str(&format!(
             "\nthis outbox also has a target, and no running relay or worker publishes to it\n  -> {}\n",
@@ -178,6 +203,7 @@ async fn show(
     let trigger = schedules(only).unwrap_or_else(|| format!("topics  {topics}"));
     let mut parts = vec![rows(only), trigger, format!("hosts   {hosts}\n")];
     parts.extend(brokers(only));
+    parts.extend(limits(only));
     let running = details.running.iter().map(|one| {
         vec![
             one.id.clone(),

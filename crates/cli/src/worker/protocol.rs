@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use sendoff::barrier::Json;
 use sendoff::publisher::PublishClass;
-use sendoff::worker::{self, Delivery, GiveUp, Subscriber};
+use sendoff::worker::{self, Delivery, GiveUp, Limit, Subscriber};
 use sendoff::{Error, Message, PublishError};
 use serde::{Deserialize, Serialize};
 
@@ -60,6 +60,36 @@ pub(crate) struct Subscription {
     pub(super) wait_ms: Option<u64>,
     pub(super) continue_after_give_up: Option<bool>,
     pub(super) discard_after_ms: Option<u64>,
+    limit: Option<LimitFields>,
+    group_by: Option<String>,
+    group_limit: Option<LimitFields>,
+}
+
+/// The numbers are signed, so that a negative one is refused by its name.
+#[derive(Debug, Clone, Deserialize)]
+struct LimitFields {
+    #[serde(default)]
+    name: String,
+    rate: Option<i64>,
+    per_ms: Option<i64>,
+    running: Option<i64>,
+}
+
+impl LimitFields {
+    /// A number that does not fit becomes 0, which the worker refuses. So does the rate of a period that has none.
+    fn to_limit(&self) -> Limit {
+        let mut limit = Limit::new(&self.name);
+
+        if self.rate.is_some() || self.per_ms.is_some() {
+            let starts = self.rate.and_then(|rate| rate.try_into().ok()).unwrap_or(0);
+            let period_ms = self.per_ms.unwrap_or(1_000).try_into().unwrap_or(0);
+            limit = limit.rate(starts, Duration::from_millis(period_ms));
+        }
+        if let Some(running) = self.running {
+            limit = limit.running(running.try_into().unwrap_or(0));
+        }
+        limit
+    }
 }
 
 impl Subscription {
@@ -68,6 +98,16 @@ impl Subscription {
         subscriber = subscriber.timeout(Duration::from_millis(self.timeout_ms));
         if let Some(limit) = self.concurrency {
             subscriber = subscriber.concurrency(limit);
+        }
+
+        if let Some(limit) = &self.limit {
+            subscriber = subscriber.limit(limit.to_limit());
+        }
+        if let Some(header) = &self.group_by {
+            subscriber = subscriber.group_by(header);
+        }
+        if let Some(limit) = &self.group_limit {
+            subscriber = subscriber.group_limit(limit.to_limit());
         }
 
         if let Some(limit) = self.attempts_max {

@@ -17,9 +17,9 @@ use crate::inbox::ConsumerName;
 use crate::store::PauseScope;
 use crate::store::delivery::{
     AbortStore, BatchStore, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState,
-    DeliveryStore, Exchange, FanOut, Follower, Followers, HandlingStatus, HandlingStore,
-    IntakeStore, Original, Peers, Queues, ScheduleStore, SubscriberAdmin, Subscribers, Update,
-    WorkerReport,
+    DeliveryStore, Exchange, FanOut, Follower, Followers, GrantStore, HandlingStatus,
+    HandlingStore, IntakeStore, Original, Peers, Queues, ScheduleStore, SubscriberAdmin,
+    Subscribers, Update, WorkerReport,
 };
 use crate::time::{Timestamp, between};
 
@@ -80,6 +80,10 @@ impl MemoryDeliveries {
                 }
             }
         }
+
+        let granted = tables.grant(exchange, now);
+        seqs.extend(granted.iter().flatten());
+
         let (tables, mut rows) = (&state.deliveries, Vec::new());
         for row in seqs.iter().map(|seq| &tables.rows[seq]) {
             let (is_applied, is_repeat) = state
@@ -99,6 +103,7 @@ impl MemoryDeliveries {
             lost: lost.collect(),
             locked: BTreeSet::new(),
             has_fanned_out: exchange.fan_out.is_some(),
+            is_grant_outdated: granted.is_none(),
         })
     }
 }
@@ -187,6 +192,10 @@ impl DeliveryStore for MemoryDeliveries {
     }
 
     fn batches(&self) -> Option<&dyn BatchStore> {
+        Some(self)
+    }
+
+    fn grants(&self) -> Option<&dyn GrantStore> {
         Some(self)
     }
 

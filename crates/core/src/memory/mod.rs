@@ -18,6 +18,7 @@ mod batch;
 mod claim;
 mod delivery;
 mod fetch;
+mod grant;
 mod handling;
 mod inbox;
 mod intake;

@@ -10,6 +10,7 @@ use crate::inbox::{ConsumerName, INBOX_KEEP_DEFAULT};
 use crate::message::Message;
 use crate::store::delivery::{
     DeliveryRow, EndedDelivery, MessageNames, Period, Running, ScheduleResults, ScheduleRow,
+    StoredLimit,
 };
 use crate::store::{QuarantineReason, RetainedCursor, Retention};
 use crate::time::Timestamp;
@@ -137,5 +138,6 @@ pub(super) struct DeliveryTables {
     pub(super) schedule_results: BTreeMap<String, ScheduleResults>,
     /// By barrier and member, and then by subscriber.
     pub(super) results: BTreeMap<(String, String), BTreeMap<String, String>>,
+    pub(super) limits: BTreeMap<String, StoredLimit>,
     pub(super) seq_last: i64,
 }

@@ -10,6 +10,7 @@ mod engine;
 mod handlers;
 mod intake;
 mod intake_state;
+mod limits;
 mod quarantine;
 mod setup;
 mod subscriber;
@@ -49,7 +50,7 @@ use crate::relay::{
 use crate::store::RelayId;
 pub use crate::store::delivery::{
     DeliveryDetails, DeliveryStatus, GiveUp, HandlingCounts, HandlingDetails, HandlingFilter,
-    HandlingPage, HandlingState, HandlingStatus,
+    HandlingPage, HandlingState, HandlingStatus, Limit,
 };
 use crate::time::Clock;
 
@@ -206,7 +207,7 @@ impl WorkerBuilder {
         self
     }
 
-    /// For tests: schedules get only the ticks of [`run_tick`], and [`Subscriber::wait`] is ignored.
+    /// For tests: schedules get only the ticks of [`run_tick`], and [`Subscriber::wait`], limits and groups are ignored.
     /// A subscriber with a [broker](Subscriber::broker) takes the outbox's messages instead.
     pub fn without_timers(mut self) -> Self {
         self.0.has_timers = false;
@@ -233,6 +234,8 @@ impl WorkerBuilder {
         let mut setup = self.0;
         relay::check(&setup)?;
         setup.subscribers.iter().try_for_each(|one| one.check(setup.settings.policy()))?;
+        setup.settle_limits()?;
+
         let what =
             if setup.subscribers.is_empty() || setup.own().topics.len() < setup.subscribers.len() {
                 "a worker needs subscribers, each with its own name"

@@ -11,6 +11,7 @@ use super::handlers::cancellations::Cancellations;
 use super::handlers::handler::Around;
 use super::handlers::write_turns::WriteTurns;
 use super::intake_state::Intake;
+use super::limits::{self, Limits};
 use super::subscriber::Subscriber;
 use crate::backend::Store;
 use crate::error::{Error, Result};
@@ -106,6 +107,27 @@ impl Setup {
             self.handler_turns = Some(WriteTurns::new(&path));
             self.completion_turns = Some(WriteTurns::new(&path));
         }
+    }
+
+    /// Checks the subscribers' limits against each other and against the store. A test's worker drops them.
+    pub(super) fn settle_limits(&mut self) -> Result<()> {
+        limits::check_shared(self.subscribers.iter().map(|subscriber| &subscriber.limits))?;
+
+        if !self.has_timers {
+            self.subscribers
+                .iter_mut()
+                .for_each(|subscriber| subscriber.limits = Limits::default());
+        }
+
+        let needs_grants =
+            self.subscribers.iter().any(|subscriber| subscriber.limits.needs_grants());
+        if needs_grants && self.deliveries.grants().is_none() {
+            return Err(Error::invalid(
+                "building a worker",
+                "this store supports no limits or groups",
+            ));
+        }
+        Ok(())
     }
 
     /// This worker's subscribers.

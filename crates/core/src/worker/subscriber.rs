@@ -7,6 +7,7 @@ use futures_util::FutureExt;
 
 use super::handlers::handler::{Delivery, Handler};
 use super::handlers::in_process::{Completion, InProcess};
+use super::limits::Limits;
 use crate::backoff::Backoff;
 use crate::consumer::{HandlerError, Isolation, Step, Subscription};
 use crate::error::{Error, Result};
@@ -14,7 +15,7 @@ use crate::inbox::ConsumerName;
 use crate::message::TopicPattern;
 use crate::relay::Policy;
 use crate::schedule::{Schedule, Tick};
-use crate::store::delivery::{DeliveryRow, GiveUp};
+use crate::store::delivery::{DeliveryRow, GiveUp, Limit};
 use crate::time::Timestamp;
 
 /// The defaults of a handler without a transaction, which usually calls another service.
@@ -45,6 +46,7 @@ pub struct Subscriber {
     pub(super) wait: Duration,
     pub(super) continues_after_give_up: bool,
     pub(super) discard_after: Option<Duration>,
+    pub(super) limits: Limits,
     /// If this subscriber takes give-up deliveries, the subscriber whose quarantines they tell of.
     gives_up_for: Option<ConsumerName>,
     concurrency: Option<usize>,
@@ -170,6 +172,7 @@ impl Subscriber {
             wait: Duration::ZERO,
             continues_after_give_up: false,
             discard_after: None,
+            limits: Limits::default(),
             gives_up_for: None,
             concurrency: None,
             attempts_max: None,
@@ -210,6 +213,27 @@ impl Subscriber {
     /// Transactions are also limited by [the worker's](super::WorkerBuilder::concurrency).
     pub fn concurrency(self, concurrency: usize) -> Self {
         Self { concurrency: Some(concurrency), ..self }
+    }
+
+    /// Starts a handler only when this limit allows it. All workers share the limit, as do all subscribers that name it.
+    ///
+    /// Every attempt is a start, and waiting for the limit uses none. A [give-up handler](Self::on_give_up) is not limited.
+    pub fn limit(mut self, limit: Limit) -> Self {
+        self.limits.shared = Some(limit);
+        self
+    }
+
+    /// Lets the values of this header take turns, so that one tenant's backlog does not hold up another's messages.
+    /// The messages without the header form one group. The order within a key does not change.
+    pub fn group_by(mut self, header: impl Into<String>) -> Self {
+        self.limits.group_by = Some(header.into());
+        self
+    }
+
+    /// Applies a limit to each [group](Self::group_by) by itself.
+    pub fn group_limit(mut self, limit: Limit) -> Self {
+        self.limits.per_group = Some(limit);
+        self
     }
 
     /// Sets the wait after the first failure, which then doubles. The default is the worker's setting, or
@@ -292,6 +316,12 @@ impl Subscriber {
         self.handler.holds_transaction()
     }
 
+    /// Whether it may claim several deliveries of a line at once. A call leaves no inbox record, so a crash
+    /// would repeat the call after its successor.
+    pub(super) fn claims_behind(&self) -> bool {
+        self.holds_transaction() && !self.is_latest && !self.limits.needs_grants()
+    }
+
     /// How many handlers may run at once, if `hung` of them are past their timeout.
     pub(super) fn handlers_max(&self, hung: usize) -> usize {
         match self.concurrency {
@@ -364,6 +394,12 @@ impl Subscriber {
             "the time in quarantine (discard_after_ms) must be at least a second"
         } else if self.attempts_max == Some(0) {
             "the limit on attempts must be at least 1"
+        } else if self.limits.group_by.is_some() && self.schedule.is_some() {
+            "a tick has no headers, so a schedule cannot have the option group_by"
+        } else if self.limits.is_limited() && self.handler.batch_max() > 1 {
+            "a limit counts one message for each call, so batch_max must be 1"
+        } else if let Some(mistake) = self.limits.mistake() {
+            return Err(invalid(self.name.as_str(), &mistake));
         } else {
             return Ok(());
         };

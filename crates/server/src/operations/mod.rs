@@ -10,6 +10,7 @@ pub mod errors;
 pub mod headers;
 pub mod health;
 pub mod inbox;
+pub mod limits;
 pub mod messages;
 pub mod pauses;
 pub mod quarantine;

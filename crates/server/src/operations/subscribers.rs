@@ -14,6 +14,7 @@ use utoipa::ToSchema;
 
 use super::display::{duration_text, rate_text};
 use super::errors::{self, ErrorKind};
+use super::limits::Limits;
 
 /// One subscriber, over all workers.
 #[derive(Debug, Serialize, ToSchema)]
@@ -24,8 +25,10 @@ pub struct Subscriber {
     pub schedule: Option<Schedule>,
     /// Null unless a live worker reads its messages from a broker.
     pub broker: Option<Broker>,
+    /// Null unless a live worker gives it a limit or groups.
+    pub limits: Option<Limits>,
     /// `blocked`, `stuck`, `failing`, `no_worker`, `not_reading`, `dropping`, `full`, `behind`,
-    /// `key_blocked`, `removed`, `throttled`, `paused`, `partly_paused` or `ok`.
+    /// `key_blocked`, `removed`, `throttled`, `paused`, `partly_paused`, `limited` or `ok`.
     pub state: &'static str,
     /// The state in words, with the blocking session or the pause. Null if it is `ok`.
     pub detail: Option<String>,
@@ -59,6 +62,7 @@ impl From<&SubscriberStatus> for Subscriber {
             topics: one.topics.iter().map(ToString::to_string).collect(),
             schedule: one.schedule.as_ref().map(Schedule::from),
             broker: one.intake.as_ref().map(Broker::from),
+            limits: one.limits.as_ref().map(Limits::from),
             state: one.state().as_str(),
             detail: one.detail(),
             throttled_until: one.throttled_until,

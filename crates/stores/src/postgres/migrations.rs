@@ -112,6 +112,7 @@ pub(super) const MIGRATIONS: [(u32, &str); 16] = [
         16,
         concat!(
             include_str!("migrations/0016_deliveries.sql"),
+            include_str!("migrations/0016_limits.sql"),
             include_str!("migrations/0016_queries.sql"),
             include_str!("migrations/0016_grants.sql"),
             include_str!("migrations/0016_batches.sql"),
@@ -214,6 +215,9 @@ pub(super) const RELATIONS: &[&str] = &[
     "outbox_result_kept_at",
     "outbox_abort",
     "outbox_abort_settled_at",
+    "outbox_delivery_group",
+    "outbox_limit",
+    "outbox_limit_changed_at",
 ];
 
 /// A name covers all its overloads. One that an application might use too has its argument types.

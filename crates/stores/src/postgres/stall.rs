@@ -34,7 +34,7 @@ const TABLES: [&str; 12] = [
 
 /// The tables that workers write. The deliveries come first.
 pub(super) fn delivery_tables(schema: &SchemaName) -> Vec<String> {
-    let tables = ["delivery", "subscriber", "worker", "fanned_out", "outcome", "activity"];
+    let tables = ["delivery", "subscriber", "worker", "fanned_out", "outcome", "activity", "limit"];
     tables.iter().map(|table| format!("{}.outbox_{table}", schema.quoted())).collect()
 }
 

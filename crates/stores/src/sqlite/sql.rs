@@ -152,6 +152,8 @@ pub(super) const MIGRATIONS: [&str; 12] = [
     concat!(
         include_str!("migrations/0012_deliveries.sql"),
         "\n",
+        include_str!("migrations/0012_limits.sql"),
+        "\n",
         include_str!("migrations/0012_batches.sql")
     ),
 ];
@@ -178,7 +180,7 @@ pub(super) const OBJECTS: &str =
     r"SELECT name FROM sqlite_schema WHERE name LIKE 'sendoff\_%' ESCAPE '\'";
 
 /// The objects that the migrations create, in display order.
-pub(super) const OBJECTS_NEEDED: [&str; 76] = [
+pub(super) const OBJECTS_NEEDED: [&str; 79] = [
     "sendoff_schema_version",
     "sendoff_outbox",
     "sendoff_outbox_ready",
@@ -255,6 +257,9 @@ pub(super) const OBJECTS_NEEDED: [&str; 76] = [
     "sendoff_outbox_result_kept_at",
     "sendoff_outbox_abort",
     "sendoff_outbox_abort_settled_at",
+    "sendoff_outbox_delivery_group",
+    "sendoff_outbox_limit",
+    "sendoff_outbox_limit_changed_at",
 ];
 
 // Fetches.

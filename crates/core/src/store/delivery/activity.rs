@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::intake_status::IntakeStatus;
+use super::limit_status::LimitReport;
 use crate::time::Timestamp;
 
 /// A worker's report. Start from the default.
@@ -34,6 +35,9 @@ pub struct Running {
     /// Set if the subscriber reads from a broker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub intake: Option<IntakeStatus>,
+    /// Set if the subscriber has a limit or groups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) limits: Option<LimitReport>,
 }
 
 impl Running {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::give_up::GiveUp;
+use super::grant::Grant;
 use super::history::EndedDelivery;
 use super::line::Line;
 use super::member::{BatchMember, MemberFailure};
@@ -33,13 +34,19 @@ pub struct Exchange {
     pub successors: BTreeSet<i64>,
     /// Messages to fan out after the results, which makes the exchange durable. A store may ignore this.
     pub fan_out: Option<FanOut>,
+    /// Empty unless the store [has grants](super::DeliveryStore::grants).
+    #[doc(hidden)]
+    pub grant: Grant,
 }
 
 impl Exchange {
     /// Whether the exchange may claim a delivery.
     #[must_use]
     pub fn claims(&self) -> bool {
-        !self.wants.is_empty() || !self.successors.is_empty() || self.fan_out.is_some()
+        !self.wants.is_empty()
+            || !self.successors.is_empty()
+            || self.fan_out.is_some()
+            || !self.grant.is_empty()
     }
 }
 
@@ -120,6 +127,9 @@ pub struct Claims {
     pub locked: BTreeSet<i64>,
     /// Whether [`Exchange::fan_out`] was done.
     pub has_fanned_out: bool,
+    /// A limit had another version than [`Exchange::grant`] expected, so none of its wants was claimed.
+    #[doc(hidden)]
+    pub is_grant_outdated: bool,
 }
 
 /// The result of [`super::DeliveryStore::queues`]. Start from the default.

@@ -8,7 +8,7 @@
 //!                                    │    Retry, Postpone, Throttle, │
 //!                                    │    Excuse, Reconnect, Park,   │
 //!                                    │    Return, Interrupt, Crash,  │
-//!                                    │    Gather, Rejoin             ▼
+//!                                    │    Gather, Rejoin, Unstart    ▼
 //!                                    └──────── Requeue ──────── quarantined
 //! ```
 //!
@@ -75,7 +75,9 @@ pub(crate) enum Transition {
     Gather { wait: Duration },
     /// Gives up the claim of a delivery whose turn has not come.
     Return { wait: Duration },
-    /// Gives up the claim of a delivery whose handler was cancelled or never started, without suspecting the delivery.
+    /// Gives up the claim of a delivery whose turn had come, but whose handler has not started.
+    Unstart,
+    /// Gives up the claim of a delivery whose handler was cancelled, without suspecting the delivery.
     Interrupt,
     /// Gives up the claim of a delivery whose process died or froze. `None` keeps the stored suspicion.
     Crash { suspicion: Option<u32> },
@@ -211,6 +213,7 @@ impl Transition {
             | Self::Park { .. }
             | Self::Gather { .. }
             | Self::Return { .. }
+            | Self::Unstart
             | Self::Interrupt
             | Self::Crash { .. }
             | Self::Quarantine(_)
@@ -276,10 +279,9 @@ impl Transition {
             Self::Park { queue, wait } => Release { wait, ..to(Parked, queue, HoldsKey) }.into(),
             Self::Gather { wait } => Release { wait, ..to(Waiting, Window, HoldsKey) }.into(),
             Self::Return { wait } => Release { wait, ..unclaimed(row) }.into(),
-            Self::Interrupt => {
-                Release { suspicion: Some(row.suspicion), ..interrupted(row) }.into()
-            }
-            Self::Crash { suspicion } => Release { suspicion, ..interrupted(row) }.into(),
+            Self::Unstart => unclaimed_in(row, row.queue_kind().front_of_backlog()).into(),
+            Self::Interrupt => interrupted(row, Some(row.suspicion)).into(),
+            Self::Crash { suspicion } => interrupted(row, suspicion).into(),
 
             Self::Quarantine(quarantine) => quarantine.release(row).into(),
             Self::Withdraw => withdrawn(row).into(),
@@ -341,9 +343,13 @@ fn unclaimed(row: &DeliveryRow) -> Release {
     Release { queue: was_throttled.then(|| queue(row, QueueKind::Retry)), ..Release::default() }
 }
 
-/// Like [`unclaimed`], for a delivery that has had its turn and must not go to the back of the main queue.
-fn interrupted(row: &DeliveryRow) -> Release {
-    match row.queue_kind().ahead_of_backlog() {
+fn interrupted(row: &DeliveryRow, suspicion: Option<u32>) -> Release {
+    Release { suspicion, ..unclaimed_in(row, row.queue_kind().ahead_of_backlog()) }
+}
+
+/// Like [`unclaimed`], for a delivery that must not go to the back of the main queue.
+fn unclaimed_in(row: &DeliveryRow, kind: Option<QueueKind>) -> Release {
+    match kind {
         Some(kind) => Release { queue: Some(queue(row, kind)), ..Release::default() },
         None => unclaimed(row),
     }

@@ -16,12 +16,16 @@ mod details;
 mod exchange;
 mod followers;
 mod give_up;
+mod grant;
+mod group;
 mod handling;
 mod history;
 mod intake;
 mod intake_status;
 mod intake_summary;
 mod lifecycle;
+mod limit;
+mod limit_status;
 mod line;
 mod listing;
 mod location;
@@ -67,6 +71,12 @@ pub use exchange::{Change, Claims, Exchange, FanOut, Original, Queues, Release, 
 #[doc(hidden)]
 pub use followers::{Follower, Followers};
 pub use give_up::GiveUp;
+#[doc(hidden)]
+pub use grant::{
+    Assigned, Grant, GrantStore, GroupWant, Holder, LimitChange, QueueFront, QueueScan, StoredLimit,
+};
+#[doc(hidden)]
+pub use group::group_name;
 pub use handling::{DeliveryStatus, HandlingState, HandlingStatus};
 pub use history::{EndedDelivery, HistoryOf};
 pub(crate) use intake::to_broker_pattern;
@@ -74,6 +84,10 @@ pub(crate) use intake::to_broker_pattern;
 pub use intake::{Incoming, IntakeStore};
 pub use intake_status::IntakeStatus;
 pub(crate) use lifecycle::{Failure, Order, Quarantine, Transition};
+pub use limit::Limit;
+pub(crate) use limit::Rate;
+pub(crate) use limit_status::LimitReport;
+pub use limit_status::LimitStatus;
 pub(crate) use line::Line;
 pub(crate) use listing::{Listing, TargetsOf};
 pub use location::LocationQuery;
@@ -209,6 +223,12 @@ pub trait DeliveryStore: MemberStore + SubscriberAdmin + fmt::Debug + 'static {
     /// Without this, a message cannot be aborted.
     #[doc(hidden)]
     fn aborts(&self) -> Option<&dyn AbortStore> {
+        None
+    }
+
+    /// Without this, a worker whose subscribers have limits or groups refuses to start.
+    #[doc(hidden)]
+    fn grants(&self) -> Option<&dyn GrantStore> {
         None
     }
 

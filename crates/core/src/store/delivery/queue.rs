@@ -22,6 +22,8 @@ pub(crate) struct Queue<'a> {
 pub(crate) enum QueueKind {
     /// They wait for their first turn. Workers up to 0.1.5 also put retries here.
     Main,
+    /// They were claimed for their first turn, but did not start in time. They go before the main queue.
+    Returned,
     /// They have had a turn, and wait for their backoff or a free handler.
     Retry,
     /// They wait for further updates of their keys. Once claimed from here, they do not wait again.
@@ -53,7 +55,7 @@ impl QueueKind {
 
     /// Whether its deliveries wait for their first turn.
     pub(crate) fn is_backlog(&self) -> bool {
-        matches!(self, Self::Main | Self::Window | Self::Paused(_))
+        matches!(self, Self::Main | Self::Returned | Self::Window | Self::Paused(_))
     }
 
     /// The queue in which a delivery of this one waits for a pause to end.
@@ -65,8 +67,16 @@ impl QueueKind {
     /// `Window` that way, because it would wait for further updates again.
     pub(crate) fn ahead_of_backlog(self) -> Option<Self> {
         match self {
-            Self::Main => Some(Self::Retry),
+            Self::Main | Self::Returned => Some(Self::Retry),
             Self::Paused(scope) => Some(Self::PausedRetry(scope)),
+            _ => None,
+        }
+    }
+
+    /// The queue in which a delivery of this one keeps its place, without counting as a retry.
+    pub(crate) fn front_of_backlog(self) -> Option<Self> {
+        match self {
+            Self::Main | Self::Returned | Self::Paused(_) => Some(Self::Returned),
             _ => None,
         }
     }
@@ -80,6 +90,7 @@ impl QueueKind {
 
         Some(match text.split_once(':') {
             None if text == "retry" => Self::Retry,
+            None if text == "returned" => Self::Returned,
             None if text == "window" => Self::Window,
             Some(("throttle", until)) => Self::Throttled { until_ms: until.parse().ok()? },
             Some(("topics", hash)) => {
@@ -123,6 +134,7 @@ impl fmt::Display for Queue<'_> {
         match &self.kind {
             QueueKind::Main => Ok(()),
             QueueKind::Retry => f.write_str(" retry"),
+            QueueKind::Returned => f.write_str(" returned"),
             QueueKind::Window => f.write_str(" window"),
             QueueKind::Paused(scope) => write!(f, " {}", ParkedFor::Pause(scope.clone()).mark()),
             QueueKind::PausedRetry(scope) => {
@@ -188,6 +200,7 @@ mod tests {
         for (name, kind) in [
             ("billing", QueueKind::Main),
             ("billing retry", QueueKind::Retry),
+            ("billing returned", QueueKind::Returned),
             ("billing window", QueueKind::Window),
             ("billing:give-up throttle:1700", QueueKind::Throttled { until_ms: 1_700 }),
             ("billing topics:ffffffffffffffff", QueueKind::OtherVersions { topics_hash: u64::MAX }),

@@ -185,6 +185,9 @@ pub struct DeliveryRow {
     /// The seq that its message had in the outbox.
     #[doc(hidden)]
     pub message_seq: i64,
+    /// Its [group](super::group_name), once a worker has given it one.
+    #[doc(hidden)]
+    pub group: Option<String>,
     /// The first column that could not be decoded. Such a delivery can be listed and discarded, but not run.
     #[doc(hidden)]
     pub invalid_column: Option<&'static str>,

@@ -9,6 +9,7 @@ use super::blocked_key::{self, BLOCKED_AFTER};
 use super::exchange::Queues;
 use super::intake::from_broker_pattern;
 use super::intake_status::IntakeStatus;
+use super::limit_status::{self, LimitStatus};
 use super::line::Line;
 use super::row::{DeliveryFilter, DeliveryRow};
 use super::schedule::{ScheduleRow, ScheduleState, ScheduleStatus};
@@ -82,6 +83,12 @@ pub struct SubscriberStatus {
     pub schedule: Option<ScheduleStatus>,
     /// Its reading from a broker, if a live worker does that.
     pub intake: Option<IntakeStatus>,
+    /// Its limits and groups, if a live worker has any.
+    pub limits: Option<LimitStatus>,
+    /// The attempts per second in about the last minute.
+    attempts_per_s: f64,
+    /// The longest time that one of its handlers has run past its timeout.
+    overdue: Duration,
     /// An operator's pause that holds some of its deliveries.
     held_by: Option<PauseScope>,
     failures_in_a_row: u64,
@@ -116,7 +123,34 @@ impl SubscriberStatus {
         for status in all.iter_mut().filter(|status| status.error.is_none()) {
             status.error = status.find_error(store).await?;
         }
+
+        for status in &mut all {
+            status.add_largest_groups(store, count_max).await?;
+        }
         Ok(all)
+    }
+
+    async fn add_largest_groups(
+        &mut self,
+        store: &dyn DeliveryStore,
+        count_max: u32,
+    ) -> Result<()> {
+        if let Some(limits) = self.limits.as_mut().filter(|limits| limits.group_by.is_some())
+            && let Some(grants) = store.grants()
+            && self.waiting + self.retrying > 0
+        {
+            limits.largest_groups =
+                grants.largest_groups(&self.name, count_max, LimitStatus::GROUPS_LISTED).await?;
+        }
+        Ok(())
+    }
+
+    fn add_limit_usage(all: &mut [Self]) {
+        let limited = all.iter_mut().filter_map(|status| {
+            let running = status.running();
+            Some((status.limits.as_mut()?, running, status.attempts_per_s))
+        });
+        limit_status::add_usage(&mut Vec::from_iter(limited));
     }
 
     /// A retrying delivery comes first, because a quarantined one may be long forgotten.
@@ -139,7 +173,9 @@ impl SubscriberStatus {
     }
 
     fn may_have_blocked_key(&self) -> bool {
-        matches!(self.state(), SubscriberState::Ok | SubscriberState::PartlyPaused)
+        use SubscriberState::{Limited, Ok, PartlyPaused};
+
+        matches!(self.state(), Ok | PartlyPaused | Limited)
             && self.waiting > 0
             && (self.quarantined > 0 || (self.has_retries && self.oldest_wait >= BLOCKED_AFTER))
     }
@@ -166,6 +202,7 @@ impl SubscriberStatus {
         let queues = if all.is_empty() { Queues::default() } else { store.queues().await? };
         let all = all.into_iter().map(|(name, one)| one.complete(name, snapshot, &queues));
         let mut all = Vec::from_iter(all);
+        Self::add_limit_usage(&mut all);
         Self::add_schedules(&mut all, store, snapshot).await?;
         for one in all.iter_mut().filter(|one| one.is_one_message()) {
             let (subscriber, state) = (Some(one.name.clone()), Some(DeliveryState::Retrying));
@@ -276,8 +313,8 @@ impl SubscriberStatus {
                 .saturating_sub(Duration::from_millis(running.unwrap_or(0)));
             let overdue =
                 self.workers.values().flat_map(|one| &one.oldest).map(|one| one.overdue_ms);
-            let overdue = Duration::from_millis(overdue.max().unwrap_or(0));
-            self.lag = ready_for.max(in_line).max(overdue);
+            self.overdue = Duration::from_millis(overdue.max().unwrap_or(0));
+            self.lag = ready_for.max(in_line).max(self.overdue);
         }
 
         let mut span = Period::SHORT;
@@ -291,7 +328,9 @@ impl SubscriberStatus {
             }
         }
         self.rate = self.recent.handled as f64 / span.as_secs_f64();
+        self.attempts_per_s = self.rate + self.recent.failed as f64 / span.as_secs_f64();
 
+        self.limits = LimitStatus::of(self.workers.values().map(|worker| worker.limits.as_ref()));
         self.intake = IntakeStatus::of(snapshot, name, self.total.handled > 0);
         self
     }
@@ -330,6 +369,13 @@ impl SubscriberStatus {
         })
     }
 
+    /// Whether a limit explains its wait. A hung call that fills the limit is a fault, and explains nothing.
+    fn waits_for_limit(&self) -> bool {
+        self.limits.as_ref().is_some_and(|limits| limits.waits_for.is_some())
+            && self.waiting + self.retrying > 0
+            && self.overdue < BEHIND_AFTER
+    }
+
     /// Its state.
     #[must_use]
     pub fn state(&self) -> SubscriberState {
@@ -353,12 +399,14 @@ impl SubscriberStatus {
             SubscriberState::Full
         } else if self.throttled_until.is_some() {
             SubscriberState::Throttled
-        } else if self.lag >= BEHIND_AFTER {
+        } else if self.lag >= BEHIND_AFTER && !self.waits_for_limit() {
             SubscriberState::Behind
         } else if self.key_blocker.is_some() {
             SubscriberState::KeyBlocked
         } else if self.held_by.is_some() {
             SubscriberState::PartlyPaused
+        } else if self.waits_for_limit() {
+            SubscriberState::Limited
         } else {
             SubscriberState::Ok
         }
@@ -417,12 +465,13 @@ impl SubscriberStatus {
             SubscriberState::PartlyPaused => {
                 format!("has deliveries that wait for the pause of {}", self.held_by.as_ref()?)
             }
+            SubscriberState::Limited => self.limits.as_ref()?.waiting_detail()?,
             SubscriberState::Ok => return None,
         };
         Some(format!("subscriber {} {detail}", self.name))
     }
 
-    /// What is wrong with the subscriber, and what to do. An operator's pause is not a problem.
+    /// What is wrong with the subscriber, and what to do. Neither an operator's pause nor a limit is a problem.
     #[must_use]
     pub fn problem(&self) -> Option<Stall> {
         let (name, state) = (&self.name, self.state());
@@ -449,6 +498,7 @@ impl SubscriberStatus {
             SubscriberState::Full if self.stopped_by().is_some() => format!(
                 "let subscriber {} handle its messages, or remove it and discard them", self.stopped_by()?
             ),
+            SubscriberState::Full if self.waits_for_limit() => "raise its limit, or let the messages wait at its broker".to_owned(),
             SubscriberState::Full => "retry or discard a message that blocks a busy key; otherwise raise its concurrency, or start more workers".to_owned(),
             SubscriberState::Behind => "look for handlers that hang; otherwise raise its concurrency, or start more workers".to_owned(),
             SubscriberState::KeyBlocked => {
@@ -460,7 +510,7 @@ impl SubscriberStatus {
                 "wait, or end the pause with \
                  `sendoff messages retry --subscriber {name} --state retrying`"
             ),
-            SubscriberState::Paused | SubscriberState::PartlyPaused | SubscriberState::Ok => return None,
+            SubscriberState::Paused | SubscriberState::PartlyPaused | SubscriberState::Limited | SubscriberState::Ok => return None,
         };
         let (cause, blocker) = match state {
             SubscriberState::Blocked => (StallCause::Locked, self.lock.as_ref()?.blocker.clone()),

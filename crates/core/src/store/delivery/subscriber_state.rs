@@ -35,6 +35,8 @@ pub enum SubscriberState {
     Dropping,
     /// A failed message has held up the later messages of its key for a minute.
     KeyBlocked,
+    /// Due deliveries wait for its limit, or for that of their group.
+    Limited,
 }
 
 impl Ord for SubscriberState {
@@ -66,6 +68,7 @@ impl SubscriberState {
         Self::Throttled,
         Self::Paused,
         Self::PartlyPaused,
+        Self::Limited,
         Self::Ok,
     ];
 
@@ -87,6 +90,7 @@ impl SubscriberState {
             Self::Full => "full",
             Self::Dropping => "dropping",
             Self::KeyBlocked => "key_blocked",
+            Self::Limited => "limited",
         }
     }
 }

@@ -66,6 +66,10 @@ impl Buffer {
         self.jobs[subscriber].len()
     }
 
+    pub(super) fn jobs(&self, subscriber: usize) -> impl Iterator<Item = &Job> {
+        self.jobs[subscriber].iter()
+    }
+
     pub(super) fn has_job(&self, subscriber: usize) -> bool {
         self.len(subscriber) > 0 || self.suspects.iter().any(|(of, _)| *of == subscriber)
     }
@@ -206,7 +210,7 @@ impl Buffer {
             rows.extend(
                 self.break_line(&row).into_iter().map(|behind| (behind, Transition::RETURN)),
             );
-            rows.push((row, Transition::Interrupt));
+            rows.push((row, Transition::Unstart));
         }
         for (number, line) in &mut self.lines {
             if line.behind.front().is_some_and(|(_, at)| is_over(line.subscriber, Some(*at))) {

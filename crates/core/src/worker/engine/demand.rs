@@ -32,17 +32,24 @@ pub(super) struct Demand {
 
 impl Demand {
     pub(super) fn new(setup: &Arc<Setup>) -> Self {
-        let supplies = setup.subscribers.iter().map(|_| Supply::default()).collect();
+        let supplies = setup.subscribers.iter().map(Supply::new).collect();
         Self { setup: Arc::clone(setup), supplies, polled_heads: None }
     }
 
     /// Notes that the subscriber's main queue may have a new due delivery.
     pub(super) fn expect(&mut self, name: &str) {
-        if let Some(supply) = self.setup.index_of(name).map(|index| &mut self.supplies[index])
-            && !supply.due.contains_key(name)
-        {
-            supply.due.insert(name.to_owned(), supply.position);
+        if let Some(supply) = self.setup.index_of(name).map(|index| &mut self.supplies[index]) {
+            supply.expect(name, supply.due.get(name).copied().unwrap_or(supply.position));
         }
+    }
+
+    pub(super) fn supply(&mut self, subscriber: usize) -> &mut Supply {
+        &mut self.supplies[subscriber]
+    }
+
+    /// When the next wait for a grant ends.
+    pub(super) fn grant_due_at(&self, now: Instant) -> Option<Instant> {
+        self.supplies.iter().filter_map(|supply| supply.grant_due_at(now)).min()
     }
 
     /// Notes that the end of a claim may make another delivery of its line due.
@@ -56,7 +63,10 @@ impl Demand {
     }
 
     pub(super) fn skipped(&mut self, subscriber: usize) {
-        self.supplies[subscriber].skipped += 1;
+        // A limited subscriber gets a start for each claim, so it claims no more than it can start.
+        if !self.setup.subscribers[subscriber].limits.is_limited() {
+            self.supplies[subscriber].skipped += 1;
+        }
     }
 
     pub(super) fn needs_handler(&mut self, subscriber: usize, now: Instant) {
@@ -122,7 +132,7 @@ impl Demand {
             if is_for_others || head.queue.is_paused(&polled.queues.pauses) {
                 supply.due.remove(head.name);
             } else if head.due_in.is_zero() {
-                let was_expected = supply.due.insert(head.name.to_owned(), head.due_at).is_some();
+                let was_expected = supply.expect(head.name, head.due_at);
                 // A locked delivery shows in every poll, and must not keep the polls quick.
                 is_news |= !was_expected && !earlier.contains(&head.due_at);
                 heads.insert(head.due_at);
@@ -139,6 +149,7 @@ impl Demand {
     }
 
     /// Returns the claims of the next exchange. They include the `offered` fan-out if a handler has room for it.
+    /// Also returns, by subscriber, the room of those that need a grant.
     pub(super) fn plan(
         &mut self,
         slots: &Slots,
@@ -147,27 +158,25 @@ impl Demand {
         results: &Results,
         offered: Option<FanOut>,
         now: Instant,
-    ) -> Exchange {
+    ) -> (Exchange, BTreeMap<usize, usize>) {
         let mut plan = Exchange::default();
+        let mut awaiting_grant = BTreeMap::new();
         if self.polled_heads.is_none() {
-            return plan;
+            return (plan, awaiting_grant);
         }
+
         let subscribers = &self.setup.subscribers;
         let is_offered = |index: usize| {
-            offered
-                .as_ref()
-                .is_some_and(|new| new_deliveries(new, subscribers[index].name.as_str()) > 0)
+            let name = subscribers[index].name.as_str();
+            !subscribers[index].limits.needs_grants()
+                && offered.as_ref().is_some_and(|new| new_deliveries(new, name) > 0)
         };
         let has_work = Vec::from_iter(self.supplies.iter().enumerate().map(|(index, supply)| {
             supply.may_claim(now)
                 && (!supply.due.is_empty() || is_offered(index) || coalescer.len(index) > 0)
         }));
         let free = slots.free_for(|index| has_work[index]);
-        let ahead = if results.has_room() {
-            self.calls_ahead(&free, slots, now)
-        } else {
-            vec![0; free.len()]
-        };
+        let ahead = self.calls_ahead(&free, slots, results, now);
         let claiming_ahead = (0..ahead.len())
             .filter(|index| ahead[*index] > 0 && subscribers[*index].holds_transaction());
         let busiest = claiming_ahead.map(|index| slots.of(index)).max();
@@ -176,9 +185,7 @@ impl Demand {
             let (running, buffered, per_call) =
                 (slots.of(index), buffer.len(index) + coalescer.len(index), slots.batch_max(index));
             let rows_ahead = (ahead[index] * per_call).min(AHEAD_ROWS_MAX);
-            // Only transactions get several deliveries of a line at once. A call leaves no inbox record, so
-            // a crash would repeat the call after its successor.
-            if buffered * 2 < rows_ahead && one.holds_transaction() && !one.is_latest {
+            if buffered * 2 < rows_ahead && one.claims_behind() {
                 plan.wants.extend(buffer.refills(
                     index,
                     self.setup.concurrency,
@@ -189,14 +196,22 @@ impl Demand {
             // handlers claims for one call, which gets the next slot.
             let is_owed_a_slot =
                 one.holds_transaction() && busiest > Some(running) && running < slots.limit(index);
+            let rows_ahead = if supply.defers_retries() { 0 } else { rows_ahead };
             let target = free[index].max(is_owed_a_slot.into()) * per_call + rows_ahead;
             // A claim is worth an exchange of its own only once half the buffer is used.
             let refill_below = if results.is_due(now) { target } else { target.div_ceil(2) };
             if !has_work[index] || buffered >= refill_below {
                 continue;
             }
+
+            let mut rows_max = supply.claim_size(target - buffered);
+            if one.limits.needs_grants() {
+                awaiting_grant.insert(index, rows_max);
+                continue;
+            }
+
+            supply.skipped = 0;
             takes_offer |= is_offered(index);
-            let mut rows_max = supply.begin_claim(target - buffered);
             let Some((queue, from)) = supply.next_queue() else {
                 claims_max.insert(one.name.to_string(), rows_max);
                 continue;
@@ -212,20 +227,28 @@ impl Demand {
             }
         }
         plan.fan_out = offered.filter(|_| takes_offer).map(|new| FanOut { claims_max, ..new });
-        plan
+        (plan, awaiting_grant)
     }
 
-    /// By subscriber, how many calls to claim for beyond its free handlers.
-    fn calls_ahead(&self, free: &[usize], slots: &Slots, now: Instant) -> Vec<usize> {
+    /// By subscriber, how many calls to claim for beyond its free handlers. A limited subscriber claims none.
+    fn calls_ahead(
+        &self,
+        free: &[usize],
+        slots: &Slots,
+        results: &Results,
+        now: Instant,
+    ) -> Vec<usize> {
         let mut handlers = free.to_vec();
         for run in slots.runs().rev().take_while(|run| now < run.started_at + AHEAD) {
             handlers[run.subscriber] += 1;
         }
-        handlers
-            .into_iter()
-            .zip(&self.supplies)
-            .map(|(handlers, supply)| supply.ahead(handlers, now))
-            .collect()
+
+        let ahead = |(index, handlers): (usize, usize)| {
+            let may_claim =
+                results.has_room() && !self.setup.subscribers[index].limits.is_limited();
+            if may_claim { self.supplies[index].ahead(handlers, now) } else { 0 }
+        };
+        handlers.into_iter().enumerate().map(ahead).collect()
     }
 
     /// Advances the queues, and keeps reading those that the exchange did not exhaust.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::attempt::AttemptResult;
+use super::grants::Grants;
 use super::slots::{Run, Slots};
 use crate::error::Result;
 use crate::store::delivery::{Attempts, DeliveryRow, Running, RunningDelivery, WorkerReport};
@@ -76,11 +77,16 @@ impl Heartbeat {
         });
     }
 
-    pub(super) fn report(&mut self, slots: &Slots, now: Instant) -> WorkerReport {
+    pub(super) fn report(&mut self, slots: &Slots, grants: &Grants, now: Instant) -> WorkerReport {
         let name = |index: usize| self.setup.subscribers[index].owner().to_owned();
         let mut running = BTreeMap::from_iter(
             (0..self.setup.subscribers.len()).map(|index| (name(index), Running::default())),
         );
+        for (index, subscriber) in self.setup.subscribers.iter().enumerate() {
+            if let Some(limits) = subscriber.limits.report(grants.waits_for(index, now)) {
+                running.entry(name(index)).or_default().limits = Some(limits);
+            }
+        }
         for intake in &self.setup.intakes {
             running.entry(intake.name().to_owned()).or_default().intake = Some(intake.status());
         }
@@ -124,10 +130,11 @@ impl Heartbeat {
     pub(super) fn begin(
         &mut self,
         slots: &Slots,
+        grants: &Grants,
         now: Instant,
     ) -> impl Future<Output = Result<Vec<DeliveryRow>>> + use<> {
         (self.next, self.began_at) = (None, now);
-        let (setup, report) = (Arc::clone(&self.setup), self.report(slots, now));
+        let (setup, report) = (Arc::clone(&self.setup), self.report(slots, grants, now));
         async move { setup.deliveries.heartbeat(setup.id.as_str(), setup.settings.lease, &report).await }
     }
 

@@ -6,6 +6,7 @@ mod call;
 mod coalesce;
 mod decide;
 mod demand;
+mod grants;
 mod heartbeat;
 mod hung;
 mod members;
@@ -31,6 +32,7 @@ use self::buffer::{Buffer, STARTS_WITHIN};
 use self::coalesce::{Coalescer, Head, Outdated};
 use self::decide::{Decision, PASS_AFTER};
 use self::demand::Demand;
+use self::grants::{Grants, Survey};
 use self::heartbeat::Heartbeat;
 use self::hung::HungCalls;
 use self::poll::{POLL_MAX, Polled, Poller};
@@ -39,7 +41,9 @@ use self::slots::{Run, Slots};
 use self::slow::SlowHandlers;
 use crate::error::Result;
 use crate::relay::local_worker::{Arrival, Offer};
-use crate::store::delivery::{DeliveryRow, Exchange, Followers, Subscribers, Transition};
+use crate::store::delivery::{
+    Assigned, DeliveryRow, Exchange, FanOut, Followers, Subscribers, Transition,
+};
 use crate::store::{AgeFrom, PauseScope};
 use crate::worker::setup::Setup;
 use crate::worker::suspects;
@@ -55,6 +59,9 @@ enum Event {
     Exchanged(Box<Exchanged>),
     Polled(Result<Polled>),
     Followed(Result<Vec<Followers>>),
+    Surveyed(Result<Survey>),
+    /// With the index of the subscriber whose deliveries have got their groups.
+    Grouped(usize, Result<Assigned>),
     Beat(Result<Vec<DeliveryRow>>),
 }
 
@@ -65,6 +72,7 @@ struct Engine {
     heartbeat: Heartbeat,
     poller: Poller,
     demand: Demand,
+    grants: Grants,
     buffer: Buffer,
     coalescer: Coalescer,
     slots: Slots,
@@ -116,7 +124,7 @@ pub(super) async fn run(
     engine.calls.clear();
     engine.results.retry_blocked().await;
 
-    let report = engine.heartbeat.report(&engine.slots, Instant::now());
+    let report = engine.heartbeat.report(&engine.slots, &engine.grants, Instant::now());
     drop((engine, arrivals));
     // Ends the lease at once. If this fails, the lease expires.
     let _ = timeout(
@@ -135,6 +143,7 @@ impl Engine {
             heartbeat: Heartbeat::new(setup, now),
             poller: Poller::new(setup, now),
             demand: Demand::new(setup),
+            grants: Grants::new(setup),
             buffer: Buffer::new(setup.subscribers.len()),
             coalescer: Coalescer::default(),
             slots: Slots::new(setup),
@@ -188,9 +197,7 @@ impl Engine {
                 now,
             );
         }
-        self.calls.extend(
-            self.coalescer.begin_read(&self.setup).map(|read| read.map(Event::Followed).boxed()),
-        );
+        self.begin_reads(now);
         if !self.expects_jobs() {
             self.slots.end_reserved_turn();
         }
@@ -199,14 +206,31 @@ impl Engine {
         self.setup.readiness.set(is_ready && self.setup.relay_readiness.is_ready());
         self.setup.progress.set_worker(self.slots.len() as u64, self.demand.outages() as u64);
         let expiry = (!self.results.is_done()).then_some(self.next_expiry);
-        let deadlines = [closed_until, turn_at, expiry, self.results.deadline(), periodic];
+        let grant_at = self.demand.grant_due_at(now);
+        let deadlines =
+            [closed_until, turn_at, expiry, self.results.deadline(), grant_at, periodic];
         Some(deadlines.into_iter().flatten().fold(now + POLL_MAX, Instant::min))
+    }
+
+    /// Starts the store calls that prepare an exchange.
+    fn begin_reads(&mut self, now: Instant) {
+        if let Some(read) = self.coalescer.begin_read(&self.setup) {
+            self.calls.push(read.map(Event::Followed).boxed());
+        }
+        if let Some(survey) = self.grants.begin_survey(&mut self.demand, now) {
+            self.calls.push(survey.map(Event::Surveyed).boxed());
+        }
+        while let Some(step) = self.grants.begin_grouping() {
+            self.calls.push(step.map(|(index, result)| Event::Grouped(index, result)).boxed());
+        }
     }
 
     /// Whether a store call that is running may give a handler its next job.
     fn expects_jobs(&self) -> bool {
         let is_coalescing = |one| self.coalescer.len(one) > 0;
-        self.results.is_exchanging() || (0..self.setup.subscribers.len()).any(is_coalescing)
+        self.results.is_exchanging()
+            || self.grants.is_surveying()
+            || (0..self.setup.subscribers.len()).any(is_coalescing)
     }
 
     /// Starts an exchange if there is something to claim, or if results have waited long enough.
@@ -217,18 +241,13 @@ impl Engine {
         let plan = match superseding {
             _ if !may_claim => Exchange::default(),
             Some(plan) => plan,
-            None => self.demand.plan(
-                &self.slots,
-                &mut self.buffer,
-                &self.coalescer,
-                &self.results,
-                offered,
-                now,
-            ),
+            None => self.plan_claims(offered, now),
         };
-        if !plan.claims() && !is_due {
+        if !plan.claims() && !is_due && !self.grants.needs_exchange() {
             return;
         }
+
+        self.grants.begin_exchange();
         self.buffer.begin_exchange();
         let done = done.filter(|_| plan.fan_out.is_some());
         let call = self.results.begin(plan, now).map(|call| {
@@ -243,9 +262,19 @@ impl Engine {
         self.calls.push(call.boxed());
     }
 
+    fn plan_claims(&mut self, offered: Option<FanOut>, now: Instant) -> Exchange {
+        let Self { demand, grants, slots, buffer, coalescer, results, .. } = self;
+
+        let (plan, room) = demand.plan(slots, buffer, coalescer, results, offered, now);
+        Exchange { grant: grants.plan(room, demand, slots, buffer, now), ..plan }
+    }
+
     /// Queues the results of the coalescer's round, if one is ready. Returns the claims that go with them.
     fn supersede(&mut self, now: Instant) -> Option<Exchange> {
-        let (lines, plan) = self.coalescer.begin_exchange()?;
+        let (lines, mut plan) = self.coalescer.begin_exchange()?;
+        plan.grant =
+            self.grants.transfer(lines.iter().map(|line| (line.head.subscriber, &line.head.row)));
+
         for Outdated { head: Head { subscriber, row, .. }, behind, newest, .. } in lines {
             let next = self.finish(subscriber, &row, Transition::Supersede.into(), now);
             self.admit(subscriber, next, now);
@@ -278,7 +307,9 @@ impl Engine {
                 return Some(now + TURN_RETRY);
             }
             let call = match self.heartbeat.next == Some(next) {
-                true => self.heartbeat.begin(&self.slots, now).map(Event::Beat).boxed(),
+                true => {
+                    self.heartbeat.begin(&self.slots, &self.grants, now).map(Event::Beat).boxed()
+                }
                 false => self.poller.begin(now).map(Event::Polled).boxed(),
             };
             self.calls.push(call.inspect(move |_| drop(turn)).boxed());
@@ -341,8 +372,14 @@ impl Engine {
         for (row, transition) in
             self.buffer.expire(now, |one| returns_all(one) || self.demand.is_throttled(one, now))
         {
-            self.results.add(&row, transition, now);
+            self.release(&row, transition, now);
         }
+    }
+
+    /// Ends the claim of a delivery that has not started.
+    fn release(&mut self, row: &DeliveryRow, transition: Transition, now: Instant) {
+        self.results.add(row, transition, now);
+        self.grants.not_started(row, &mut self.demand);
     }
 
     /// The jobs of a failed shared transaction never expire, so they would otherwise run throughout a pause.
@@ -361,6 +398,8 @@ impl Engine {
         now: Instant,
     ) -> Option<DeliveryRow> {
         let has_ended = self.results.add(row, decision, now);
+        self.grants.released(subscriber, &mut self.demand);
+
         if !has_ended {
             for behind in self.buffer.break_line(row) {
                 self.results.add(&behind, Transition::RETURN, now);
@@ -402,12 +441,18 @@ impl Engine {
 
             first = self.finish(subscriber, &row, decision, now);
             self.demand.skipped(subscriber);
+            self.grants.not_started(&row, &mut self.demand);
         }
     }
 
     fn on_arrival(&mut self, arrival: Arrival) {
         match arrival {
-            Arrival::FannedOut(names) => names.iter().for_each(|name| self.demand.expect(name)),
+            Arrival::FannedOut(names) => {
+                for name in &names {
+                    self.demand.expect(name);
+                    self.grants.expect(name);
+                }
+            }
             Arrival::Offered(offer) => self.offer = Some(offer),
         }
     }
@@ -418,6 +463,7 @@ impl Engine {
         let result = &if is_aborted { result.after_abort(run.jobs.len() > 1) } else { result };
 
         self.demand.handler_ended(&run, result, now);
+        self.grants.handler_ended(&run, now);
         if matches!(
             result,
             AttemptResult::Throttled(..) | AttemptResult::Unavailable(_) | AttemptResult::Stuck(_)
@@ -450,6 +496,7 @@ impl Engine {
             Event::Exchanged(call) => {
                 let result = self.on_exchanged(*call, now);
                 self.coalescer.end_exchange();
+                self.grants.end_exchange();
                 result?;
             }
             Event::Followed(result) => {
@@ -462,9 +509,16 @@ impl Engine {
                 // A handler may have paused its subscriber during the read.
                 self.release_unstarted(|_| false, now);
             }
+            Event::Surveyed(result) => self.grants.surveyed(result, &mut self.demand, now)?,
+            Event::Grouped(subscriber, result) => {
+                self.grants.grouped(subscriber, result, &mut self.demand, now)?;
+            }
             Event::Polled(result) => {
                 let polled = result.inspect_err(|_| self.poller.failed(now))?;
                 let (is_news, due_in) = self.demand.polled(&polled, &self.slots, now);
+                for head in polled.queues.heads().filter(|head| head.due_in.is_zero()) {
+                    self.grants.expect(head.queue.subscriber);
+                }
                 if !self.demand.has_due() {
                     self.results.forget_failed_claims();
                 }
@@ -509,6 +563,9 @@ impl Engine {
         if let Some(due_in) = self.results.ended(&mut call, now) {
             self.poller.hasten(now + due_in);
         }
+        let claims = call.result.as_ref().ok().map(|(claims, _)| claims);
+        self.grants.exchanged(call.request.claim, claims, &mut self.demand, now);
+
         let (claims, registry) = call.result?;
         self.demand.claimed(&call.request, &claims.rows);
         if let Some(registry) = registry {
@@ -517,17 +574,20 @@ impl Engine {
         if !claims.rows.is_empty() {
             self.pauses = claims.pauses;
         }
-        for row in claims.rows {
+        for mut row in claims.rows {
+            let subscriber = self.setup.index_of(&row.subscriber);
             let may_start = |one: &usize| {
-                !self.buffer.would_overtake(&row) && !self.demand.is_throttled(*one, now)
+                !self.buffer.would_overtake(&row)
+                    && !self.demand.is_throttled(*one, now)
+                    && self.grants.admits(*one, &mut row)
             };
-            if let Some(subscriber) = self.setup.index_of(&row.subscriber).filter(may_start) {
+            if let Some(subscriber) = subscriber.filter(may_start) {
                 let first = self.buffer.line_up(subscriber, row, now);
                 self.admit(subscriber, first, now);
             } else if self.buffer.would_overtake(&row) {
-                self.results.add(&row, Transition::RETURN, now);
+                self.release(&row, Transition::RETURN, now);
             } else {
-                self.results.add(&row, Transition::Interrupt, now);
+                self.release(&row, Transition::Unstart, now);
             }
         }
         Ok(())

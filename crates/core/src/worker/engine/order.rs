@@ -1,8 +1,9 @@
 //! Decides what runs next: whoever has had the least handler time lately.
 //!
-//! The rule applies among a worker's subscribers, and then between a subscriber's retries and its backlog.
+//! The rule applies among a worker's subscribers, between a subscriber's retries and its backlog, and among its groups.
 //! Retries win a tie, and only those that fail are charged. Within each, the oldest delivery goes first.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -13,8 +14,14 @@ use crate::time::Timestamp;
 /// Even a handler that returns at once has cost a claim and a result.
 const COST_MIN: Duration = Duration::from_millis(1);
 
-/// The most handler time that a subscriber yields to each other one, so that a long handler still gets its turns.
-const SUBSCRIBER_LEAD_MAX: Duration = Duration::from_secs(1);
+/// The most handler time that a subscriber or group yields to each other one, so that a long handler still gets its turns.
+const LEAD_MAX: Duration = Duration::from_secs(1);
+
+/// Every group's lead shrinks by this fraction of all handler time, or an endless stream of new groups would starve it.
+const GROUP_LEAD_FADES: u32 = 64;
+
+/// The most groups whose turns a worker remembers for one subscriber.
+const GROUPS_MAX: usize = 4_096;
 
 /// The order among a worker's subscribers, which are given by their indexes.
 pub(super) struct SubscriberOrder {
@@ -58,7 +65,52 @@ impl SubscriberOrder {
 
     pub(super) fn charge(&mut self, subscriber: usize, time: Duration) {
         let lead = self.leads[subscriber] + time.max(COST_MIN);
-        self.leads[subscriber] = lead.min(SUBSCRIBER_LEAD_MAX);
+        self.leads[subscriber] = lead.min(LEAD_MAX);
+    }
+}
+
+/// The order among a subscriber's groups. They are too many to adjust each lead, so all leads count from one `level`.
+#[derive(Default)]
+pub(super) struct GroupOrder {
+    /// Each group's handler time, and the number of its latest start.
+    accounts: BTreeMap<String, (Duration, u64)>,
+    /// The handler time that counts as no lead.
+    level: Duration,
+    starts: u64,
+}
+
+impl GroupOrder {
+    /// The group's lead, and the number of its latest start. The lowest goes next.
+    pub(super) fn standing(&self, group: &str) -> (Duration, u64) {
+        let (time, latest_start) = self.accounts.get(group).copied().unwrap_or_default();
+        (time.saturating_sub(self.level), latest_start)
+    }
+
+    pub(super) fn started(&mut self, group: &str) {
+        self.starts += 1;
+        self.level += self.standing(group).0;
+
+        if self.accounts.len() >= GROUPS_MAX {
+            let oldest_kept = self.starts.saturating_sub(GROUPS_MAX as u64 / 2);
+            self.accounts.retain(|_, (_, latest_start)| *latest_start > oldest_kept);
+        }
+        self.accounts.insert(group.to_owned(), (self.level, self.starts));
+    }
+
+    /// Gives a group its turn back, because the claim that it got has not started.
+    pub(super) fn not_started(&mut self, group: &str) {
+        if let Some((_, latest_start)) = self.accounts.get_mut(group) {
+            *latest_start = 0;
+        }
+    }
+
+    pub(super) fn charge(&mut self, group: &str, time: Duration) {
+        let time = time.clamp(COST_MIN, LEAD_MAX);
+        self.level += time / GROUP_LEAD_FADES;
+
+        if let Some((own_time, _)) = self.accounts.get_mut(group) {
+            *own_time = (self.level.max(*own_time) + time).min(self.level + LEAD_MAX);
+        }
     }
 }
 
@@ -89,6 +141,8 @@ pub(super) enum Ending {
 /// retry is to blame. But if no pause were charged, one message could keep its subscriber paused for ever.
 #[derive(Default)]
 pub(super) struct WorkOrder {
+    /// Under a rate limit, starts are what is scarce. So each costs at least the time between two of them.
+    start_cost: Duration,
     /// How much more time failing retries have had than the backlog.
     retries_lead: Duration,
     /// The retries' pauses that may still be charged.
@@ -102,13 +156,25 @@ pub(super) struct WorkOrder {
 }
 
 impl WorkOrder {
+    pub(super) fn new(start_cost: Duration) -> Self {
+        Self { start_cost, ..Self::default() }
+    }
+
+    pub(super) fn first(&self) -> Work {
+        if self.retries_lead.is_zero() { Work::Retries } else { Work::Backlog }
+    }
+
     /// Chooses among the due queues, each with the time of its first delivery.
     pub(super) fn next<Q>(
         &self,
-        due: impl Iterator<Item = (Work, Timestamp, Q)>,
+        due: impl Iterator<Item = (QueueKind, Timestamp, Q)>,
     ) -> Option<(Q, Timestamp)> {
-        let first = if self.retries_lead.is_zero() { Work::Retries } else { Work::Backlog };
-        let (_, due_at, queue) = due.min_by_key(|(work, due_at, _)| (*work != first, *due_at))?;
+        let first = self.first();
+
+        // A release gives a delivery a new time, but a returned one is older than the rest of the backlog.
+        let (_, due_at, queue) = due.min_by_key(|(kind, due_at, _)| {
+            (Work::of(kind) != first, *kind != QueueKind::Returned, *due_at)
+        })?;
         Some((queue, due_at))
     }
 
@@ -123,7 +189,7 @@ impl WorkOrder {
     }
 
     pub(super) fn ended(&mut self, work: Work, ending: Ending, started_at: Instant, now: Instant) {
-        let took = (now - started_at).max(COST_MIN);
+        let took = (now - started_at).max(self.start_cost).max(COST_MIN);
         let follows_pause = self.paused_at < Some(started_at);
         self.backlog_has_run |= work == Work::Backlog;
 

@@ -210,7 +210,8 @@ impl Results {
         sent.append(&mut self.pending);
         let kinds = plan.wants.len()
             + usize::from(!plan.successors.is_empty())
-            + usize::from(plan.fan_out.is_some());
+            + usize::from(plan.fan_out.is_some())
+            + usize::from(!plan.grant.wants.is_empty());
         let request = Exchange {
             worker: self.setup.id.to_string(),
             // JavaScript's numbers are exact up to 2^53.

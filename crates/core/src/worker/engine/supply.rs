@@ -11,9 +11,10 @@ use super::order::{Ending, Work, WorkOrder};
 use super::slots::Run;
 use crate::backoff::Backoff;
 use crate::relay::Report;
-use crate::store::delivery::Queue;
+use crate::store::delivery::{Queue, QueueKind};
 use crate::time::Timestamp;
 use crate::worker::setup::Setup;
+use crate::worker::subscriber::Subscriber;
 
 /// Quick handlers get deliveries claimed ahead, enough to keep them busy for this long.
 pub(super) const AHEAD: Duration = Duration::from_millis(100);
@@ -40,6 +41,12 @@ pub(super) struct Supply {
     /// How many deliveries since the last claim needed no handler.
     pub(super) skipped: usize,
     pub(super) order: WorkOrder,
+    /// A delivery may have become due since the latest survey began.
+    has_news: bool,
+    /// A place may have become free since then, or another group due.
+    is_woken: bool,
+    /// Until when no survey could find a delivery that may start, and whether [`Self::wake`] ends that wait.
+    grant_wait: Option<(Instant, bool)>,
     /// When a handler last ended, and a moving average of the handlers' durations.
     pace: Option<(Instant, Duration)>,
     outage: Option<Outage>,
@@ -57,6 +64,10 @@ struct Outage {
 }
 
 impl Supply {
+    pub(super) fn new(subscriber: &Subscriber) -> Self {
+        Self { order: WorkOrder::new(subscriber.limits.interval()), ..Self::default() }
+    }
+
     /// How many calls this many handlers would start within [`AHEAD`].
     pub(super) fn ahead(&self, handlers: usize, now: Instant) -> usize {
         let pace = self.pace.filter(|(at, _)| now < *at + STARTS_WITHIN && self.outage.is_none());
@@ -66,21 +77,77 @@ impl Supply {
         (handlers * usize::try_from(each).unwrap_or(0)).max(ending)
     }
 
+    /// Whether only retries are due, although the backlog goes first. A key's next message is not due while the
+    /// one before it runs, so a retry that is claimed ahead would take its place.
+    pub(super) fn defers_retries(&self) -> bool {
+        self.order.first() == Work::Backlog
+            && !self.due.keys().any(|name| Queue::parse(name).kind.is_backlog())
+    }
+
     /// The due queue to claim from, and the time of its first delivery.
     pub(super) fn next_queue(&self) -> Option<(String, Timestamp)> {
-        let due = self.due.iter().map(|(name, at)| (Work::of(&Queue::parse(name).kind), *at, name));
+        let due = self.due.iter().map(|(name, at)| (Queue::parse(name).kind, *at, name));
         self.order.next(due).map(|(name, at)| (name.clone(), at))
     }
 
     pub(super) fn may_claim(&self, now: Instant) -> bool {
-        !self.is_throttled(now) && self.outage.as_ref().is_none_or(|one| now >= one.next_attempt)
+        !self.is_throttled(now)
+            && self.outage.as_ref().is_none_or(|one| now >= one.next_attempt)
+            && self.grant_due_at(now).is_none()
     }
 
-    /// Notes a claim for this many free places, and returns how many deliveries it should ask for.
-    pub(super) fn begin_claim(&mut self, places: usize) -> usize {
+    /// Notes that a queue may have a due delivery from this time on. Returns whether that was known.
+    pub(super) fn expect(&mut self, queue: &str, from: Timestamp) -> bool {
+        self.has_news = true;
+        self.due.insert(queue.to_owned(), from).is_some()
+    }
+
+    pub(super) fn begin_survey(&mut self) {
+        self.has_news = false;
+        self.is_woken = false;
+    }
+
+    /// Notes what a survey has found in a queue: the time of its first due delivery, if it has one.
+    pub(super) fn surveyed(&mut self, queue: &str, due_at: Option<Timestamp>) {
+        let Some(due_at) = due_at else {
+            self.due.retain(|other, _| self.has_news || other != queue);
+            return;
+        };
+
+        if let Some(expected) = self.due.get_mut(queue) {
+            *expected = due_at;
+        }
+        if Queue::parse(queue).kind == QueueKind::Main {
+            self.position = due_at;
+        }
+    }
+
+    pub(super) fn await_grant(&mut self, until: Instant, can_be_woken: bool) {
+        let is_over = can_be_woken && self.is_woken;
+        self.grant_wait = (!is_over).then_some((until, can_be_woken));
+    }
+
+    /// When its wait for a grant ends, unless that is over.
+    pub(super) fn grant_due_at(&self, now: Instant) -> Option<Instant> {
+        self.grant_wait.map(|(until, _)| until).filter(|until| now < *until)
+    }
+
+    pub(super) fn end_wait_for_grant(&mut self) {
+        self.grant_wait = None;
+    }
+
+    /// Notes that a place may be free, or that another group may be due.
+    pub(super) fn wake(&mut self) {
+        self.has_news = true;
+        self.is_woken = true;
+        self.grant_wait.take_if(|(_, can_be_woken)| *can_be_woken);
+    }
+
+    /// How many deliveries a claim for this many free places should ask for.
+    pub(super) fn claim_size(&self, places: usize) -> usize {
         // One handler is enough to learn whether an outage is over.
         let places = if self.has_outage() { 1 } else { places };
-        places + std::mem::take(&mut self.skipped).min(AHEAD_ROWS_MAX)
+        places + self.skipped.min(AHEAD_ROWS_MAX)
     }
 
     /// Notes that a claimed delivery needs a handler. During an outage, only such a delivery delays the next claim.

@@ -21,6 +21,7 @@ use crate::operations::COUNT_MAX;
 use crate::operations::display::{counted, duration_text, grouped};
 use crate::operations::errors::GROUPED_MAX;
 use crate::operations::health::Health;
+use crate::operations::limits::Limits;
 use crate::operations::messages::{ENDED, RUNNING};
 use crate::operations::subscribers::{Schedule, Subscriber, SubscriberDetails};
 
@@ -185,6 +186,7 @@ fn state(status: &SubscriberStatus) -> Markup {
             (badge("warn", &label))
             @if let Some(until) = status.throttled_until { small.short { "ends " (time(until)) } }
         },
+        SubscriberState::Limited => badge("good", &label),
         _ => badge("warn", &label),
     }
 }
@@ -224,6 +226,7 @@ fn summary(context: &Context, one: &SubscriberStatus, details: &SubscriberDetail
         None => details.subscriber.topics.join(", "),
     };
     let sharers = broker.map(|broker| &broker.shared_with).filter(|names| !names.is_empty());
+    let limits = details.subscriber.limits.as_ref();
     let facts = facts([
         (
             "Workers",
@@ -241,6 +244,9 @@ fn summary(context: &Context, one: &SubscriberStatus, details: &SubscriberDetail
         ("Other topics", broker.map(|broker| html! { (grouped(broker.ignored)) })),
         ("Duplicates", broker.map(|broker| html! { (grouped(broker.duplicates)) })),
         ("Deleted unread", broker.map(|broker| html! { (figure(broker.deleted_text())) })),
+        ("Limit", limits.and_then(shared_limit)),
+        ("Groups", limits.and_then(groups)),
+        ("Largest groups", limits.and_then(Limits::largest_text).map(|text| name(&text))),
         ("Last tick", schedule.map(|schedule| or_dash(schedule.last_at.map(time)))),
         ("Next tick", schedule.map(|schedule| time(schedule.next_at))),
         ("Overdue", schedule.map(|schedule| figure(schedule.overdue_text()))),
@@ -259,7 +265,22 @@ fn summary(context: &Context, one: &SubscriberStatus, details: &SubscriberDetail
             }
         }
         (facts)
+        @if let Some(warning) = limits.and_then(Limits::warning) { p.muted { (capitalised(&warning)) "." } }
     }
+}
+
+fn shared_limit(limits: &Limits) -> Option<Markup> {
+    let limit = limits.limit.as_ref()?;
+    Some(
+        html! { (name(&limit.description)) small { (limits.usage.as_deref().unwrap_or_default()) } },
+    )
+}
+
+fn groups(limits: &Limits) -> Option<Markup> {
+    let header = limits.group_by.as_ref()?;
+    Some(
+        html! { (name(header)) @if let Some(limit) = &limits.group_limit { small { "each limited by " (limit.description) } } },
+    )
 }
 
 fn errors(

@@ -217,11 +217,17 @@ fn explain_abort(message: &mut Message) {
 
 /// Says what a message waits for, and what keeps its subscriber from running.
 fn waiting_for(waits_for: &WaitsFor, subscriber: Option<&SubscriberStatus>) -> String {
-    use SubscriberState::{Blocked, NoWorker, Removed, Stuck, Throttled};
+    use SubscriberState::{Blocked, Limited, NoWorker, Removed, Stuck, Throttled};
 
-    let stopped = subscriber
-        .filter(|one| matches!(one.state(), Blocked | NoWorker | Removed | Stuck | Throttled));
+    let stopped = subscriber.filter(|one| {
+        matches!(one.state(), Blocked | Limited | NoWorker | Removed | Stuck | Throttled)
+    });
+    let is_limited = stopped.is_some_and(|one| one.state() == Limited);
+
     match (waits_for, stopped.and_then(SubscriberStatus::detail)) {
+        // A limit may hold only other groups' messages.
+        (WaitsFor::Worker(_), Some(detail)) if is_limited => format!("{waits_for} The {detail}."),
+        _ if is_limited => waits_for.to_string(),
         (WaitsFor::Worker(_), Some(detail)) => format!("Waiting while {detail}."),
         (WaitsFor::Backoff(_) | WaitsFor::Handler(_) | WaitsFor::HungHandler(_), Some(detail)) => {
             format!("{waits_for} The {detail}.")

@@ -96,7 +96,7 @@ pub(in crate::mysql) fn open_delivery_tables() -> String {
     let query =
         "SELECT 1 FROM sendoff_outbox_delivery, sendoff_outbox_subscriber, sendoff_outbox_worker,
         sendoff_outbox_fanned_out, sendoff_outbox_outcome, sendoff_outbox_activity,
-        sendoff_outbox_result, sendoff_outbox_abort LIMIT 0";
+        sendoff_outbox_result, sendoff_outbox_abort, sendoff_outbox_limit LIMIT 0";
     format!("{query}; {query} FOR UPDATE")
 }
 

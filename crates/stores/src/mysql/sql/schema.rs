@@ -29,6 +29,8 @@ pub(in crate::mysql) const MIGRATIONS: &[&str] = &[
     concat!(
         include_str!("../migrations/0012_deliveries.sql"),
         "\n",
+        include_str!("../migrations/0012_limits.sql"),
+        "\n",
         include_str!("../migrations/0012_batches.sql")
     ),
 ];

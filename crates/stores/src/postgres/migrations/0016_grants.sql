@@ -9,10 +9,11 @@ DECLARE
 BEGIN
     FOR g IN
         SELECT v.added, a.grantee::regrole AS grantee
-          FROM (VALUES ('outbox_delivery', 'SELECT', 'SELECT ON sendoff.outbox_result, sendoff.outbox_abort'),
-                       ('outbox_outcome', 'DELETE', 'DELETE ON sendoff.outbox_result, sendoff.outbox_abort'),
+          FROM (VALUES ('outbox_delivery', 'SELECT', 'SELECT ON sendoff.outbox_result, sendoff.outbox_abort, sendoff.outbox_limit'),
+                       ('outbox_outcome', 'DELETE', 'DELETE ON sendoff.outbox_result, sendoff.outbox_abort, sendoff.outbox_limit'),
                        ('outbox_worker', 'INSERT', 'UPDATE (settled_at) ON sendoff.outbox_abort'),
-                       ('outbox_delivery', 'DELETE', 'UPDATE (claimed_at, started_at) ON sendoff.outbox_delivery'),
+                       ('outbox_worker', 'INSERT', 'INSERT, UPDATE ON sendoff.outbox_limit'),
+                       ('outbox_delivery', 'DELETE', 'UPDATE (claimed_at, started_at, group_name) ON sendoff.outbox_delivery'),
                        ('outbox_delivery', 'DELETE', 'EXECUTE ON FUNCTION sendoff.outbox_abort')) AS v (object, privilege_type, added)
           JOIN pg_catalog.pg_class c ON c.relnamespace = to_regnamespace('sendoff') AND c.relname = v.object
           JOIN aclexplode(c.relacl) AS a ON a.privilege_type = v.privilege_type AND a.grantee <> 0

@@ -209,7 +209,7 @@ GRANT UPDATE ON sendoff.lane, sendoff.total TO ",
             $role,
             ";
 GRANT DELETE ON sendoff.outbox, sendoff.message_key, sendoff.resent, sendoff.inbox,
-    sendoff.inbox_claim, sendoff.outbox_floor, sendoff.outbox_result, sendoff.outbox_abort,
+    sendoff.inbox_claim, sendoff.outbox_floor, sendoff.outbox_result, sendoff.outbox_abort, sendoff.outbox_limit,
     sendoff.outbox_fanned_out, sendoff.outbox_worker, sendoff.outbox_outcome, sendoff.outbox_activity TO ",
             $role,
             ";
@@ -251,7 +251,7 @@ macro_rules! delivering {
         concat!(
             "GRANT INSERT, DELETE, UPDATE (line, run_at, ready_at, claim, attempts, disconnects, suspicion, quarantined_at,
     queue, state, worker, quarantine_reason, failures, stack, error_detail,
-    inherited_failures, inherited_since, overtaken, claimed_at, started_at) ON sendoff.outbox_delivery TO ",
+    inherited_failures, inherited_since, overtaken, claimed_at, started_at, group_name) ON sendoff.outbox_delivery TO ",
             $role,
             ";\nGRANT INSERT, UPDATE, DELETE ON sendoff.outbox_schedule TO ",
             $role,
@@ -270,7 +270,7 @@ pub(in crate::postgres) const HOST: &str = concat!(
     "\
 GRANT INSERT (id, source, topic, key, headers, body, due_at) ON sendoff.outbox TO sendoff_host;
 GRANT INSERT ON sendoff.inbox, sendoff.barrier_result, sendoff.outbox_floor TO sendoff_host;
-GRANT INSERT, UPDATE ON sendoff.outbox_worker, sendoff.outbox_activity TO sendoff_host;
+GRANT INSERT, UPDATE ON sendoff.outbox_worker, sendoff.outbox_activity, sendoff.outbox_limit TO sendoff_host;
 GRANT UPDATE (settled_at) ON sendoff.outbox_abort TO sendoff_host;
 GRANT SELECT, INSERT, UPDATE, DELETE ON sendoff.item TO sendoff_host;
 ",

@@ -79,7 +79,7 @@ fn ready_in_queues(sql: &Sql, exchange: &Exchange, queues: &[WantedQueue<'_>]) -
     claim(sql, exchange, &seqs)
 }
 
-fn claim(sql: &Sql, exchange: &Exchange, seqs: &str) -> String {
+pub(super) fn claim(sql: &Sql, exchange: &Exchange, seqs: &str) -> String {
     let claim = sql.integer(exchange.claim);
     let worker = sql.text(exchange.worker.as_str());
     let now = sql.now();

@@ -161,6 +161,11 @@ impl Sql {
         self.bind(Param::Text(value.into().map(Into::into)))
     }
 
+    /// An array, which only PostgreSQL has.
+    pub(super) fn array(&self, array: Param) -> String {
+        self.bind(array)
+    }
+
     /// A test for membership, to write after a column. The array must not be empty.
     pub(super) fn is_in(&self, array: Param) -> String {
         match self.dialect {

@@ -8,8 +8,8 @@ use sendoff_core::{ErrorKind, Result};
 
 use super::dialect::{Dialect, Statement};
 use super::{
-    Deliveries, Purpose, application, claim, floor, locked, overtaken, queues, read, report, row,
-    schedule, write, write_limit,
+    Deliveries, Purpose, application, claim, floor, groups, limits, locked, overtaken, queues,
+    read, report, row, schedule, write, write_limit,
 };
 
 /// Who stores the updates.
@@ -93,7 +93,7 @@ impl Deliveries {
                 write::table_of(sql, exchange.updates.iter())
             }));
         }
-        let groups = add_updates(&mut statements, dialect, exchange, writer)?;
+        let alike = add_updates(&mut statements, dialect, exchange, writer)?;
         let claims_from = statements.len();
         if !exchange.successors.is_empty() {
             statements.push(dialect.statement(|sql| claim::successors(sql, exchange)));
@@ -105,6 +105,7 @@ impl Deliveries {
         claims.has_fanned_out = !fan_out.statements.is_empty();
         statements.append(&mut fan_out.statements);
         statements.extend(claim::wants(dialect, exchange)?);
+        let limits_stored_by = add_grant(&mut statements, dialect, exchange);
 
         let purpose = if writer == Writer::Operator || claims.has_fanned_out {
             Purpose::Durable
@@ -120,7 +121,8 @@ impl Deliveries {
                 self.database.claim(purpose, statements, claims_from, vec![rows, pauses]).await;
             self.limit.adapt(fan_out.weight, result)?
         };
-        let unmatched = groups.into_iter().filter(|(place, _)| counts[*place] == 0);
+        claims.is_grant_outdated = limits_stored_by.is_some_and(|place| counts[place] == 0);
+        let unmatched = alike.into_iter().filter(|(place, _)| counts[*place] == 0);
         claims.lost = unmatched.flat_map(|(_, seqs)| seqs).collect();
         claims.pauses = queues::Page::parse(results.pop().unwrap_or_default()).pauses;
         claims.rows = row::in_seq_order(results.pop().unwrap_or_default());
@@ -130,6 +132,32 @@ impl Deliveries {
         }
         Ok(claims)
     }
+}
+
+/// Returns the index of the statement that stores the limits, unless the grant is outdated.
+fn add_grant(
+    statements: &mut Vec<Statement>,
+    dialect: Dialect,
+    exchange: &Exchange,
+) -> Option<usize> {
+    let grant = &exchange.grant;
+    statements.extend(grant.transfers.iter().map(|(name, subscriber)| {
+        dialect.statement(|sql| limits::add_ticket(sql, name, subscriber, exchange.claim))
+    }));
+
+    let stored_by = (!grant.limits.is_empty()).then_some(statements.len());
+    if stored_by.is_some() {
+        statements.push(dialect.statement(|sql| limits::append(sql, exchange)));
+        statements.push(dialect.statement(|sql| limits::delete_replaced(sql, exchange)));
+    }
+
+    if !grant.wants.is_empty() {
+        statements.push(
+            dialect
+                .statement(|sql| groups::claim(sql, exchange, &limits::is_granted(sql, exchange))),
+        );
+    }
+    stored_by
 }
 
 /// Returns each group of updates that share a statement: the statement's index, and their seqs.

@@ -13,8 +13,11 @@ mod fan_out;
 mod fan_out_plan;
 mod floor;
 mod followers;
+mod grant;
+mod groups;
 mod history;
 mod intake;
+mod limits;
 mod location;
 mod locked;
 mod member;
@@ -41,8 +44,8 @@ use async_trait::async_trait;
 use sendoff_core::barrier::members::{ClaimCheck, Lifetimes};
 use sendoff_core::store::delivery::{
     AbortStore, BatchStore, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState,
-    DeliveryStore, Exchange, Followers, HandlingStatus, HandlingStore, IntakeStore, LocationQuery,
-    Original, Peers, Queues, ScheduleStore, Subscribers, Update, WorkerReport,
+    DeliveryStore, Exchange, Followers, GrantStore, HandlingStatus, HandlingStore, IntakeStore,
+    LocationQuery, Original, Peers, Queues, ScheduleStore, Subscribers, Update, WorkerReport,
 };
 use sendoff_core::{Error, ErrorKind, Result};
 
@@ -284,6 +287,10 @@ impl DeliveryStore for Deliveries {
     }
 
     fn batches(&self) -> Option<&dyn BatchStore> {
+        Some(self)
+    }
+
+    fn grants(&self) -> Option<&dyn GrantStore> {
         Some(self)
     }
 

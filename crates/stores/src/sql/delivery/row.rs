@@ -11,7 +11,7 @@ use sendoff_core::time::Timestamp;
 use crate::sql::value::{Fields, Value};
 
 /// Each column's name, and its expression on the delivery `d`. A query can supply those that are null here.
-const COLUMNS: [(&str, &str); 39] = [
+const COLUMNS: [(&str, &str); 40] = [
     ("seq", "d.seq"),
     ("subscriber", "d.subscriber"),
     ("queue", "d.queue"),
@@ -19,6 +19,7 @@ const COLUMNS: [(&str, &str); 39] = [
     ("first_seq", "d.first_seq"),
     ("message_seq", "d.message_seq"),
     ("overtaken", "d.overtaken"),
+    ("group_name", "d.group_name"),
     ("state", "d.state"),
     ("run_at", "d.run_at"),
     ("claim", "d.claim"),
@@ -89,6 +90,7 @@ pub(super) fn decode(fields: Fields) -> DeliveryRow {
         row.is_overtaken = overtaken == 1;
         row.is_belated = overtaken == 0;
     }
+    row.group = from.optional("group_name", text);
 
     row.state = from.required("state", state);
     row.run_at = from.required("run_at", time);

@@ -1,4 +1,4 @@
-//! The periodic cleanup of the delivery tables. Only the repair of lines takes the writers' lock.
+//! The periodic cleanup of the delivery tables. Only the repair of lines and the expiry of limits take the writers' lock.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::SeqCst;
@@ -7,7 +7,7 @@ use sendoff_core::Result;
 
 use super::dialect::{Dialect, Param, Sql};
 use super::read::{self, integer, number};
-use super::{Deliveries, Purpose, aborts, activity, claim, fan_out, floor, history};
+use super::{Deliveries, Purpose, aborts, activity, claim, fan_out, floor, history, limits};
 use crate::sweep::Sweep;
 
 /// The sweep shares its connection with new messages, so each of its statements must be short.
@@ -28,6 +28,7 @@ impl Deliveries {
         if !self.has_subscribers.load(SeqCst) {
             return Ok(());
         }
+        sweep.record("limits", self.expire_limits(rows_max).await)?;
         sweep.record("lines", self.repair(rows_max).await.map(|()| 0))?;
         let forget = [forget_workers, activity::expire].map(|text| self.dialect.statement(text));
         sweep.record("workers", self.write(Purpose::Chore, forget.into()).await.map(|_| 0))
@@ -56,6 +57,23 @@ impl Deliveries {
                 0 => break,
                 count => deleted += count,
             }
+        }
+        Ok(deleted)
+    }
+
+    async fn expire_limits(&self, rows_max: u32) -> Result<u64> {
+        let mut deleted = 0;
+        for _ in 0..rows_max.div_ceil(PAGE) {
+            let rows =
+                self.query(Purpose::Work, |sql| limits::expired(sql, PAGE.min(rows_max))).await?;
+            if rows.is_empty() {
+                break;
+            }
+
+            let names =
+                Param::Texts(rows.into_iter().map(|mut row| read::text(&mut row)).collect());
+            let delete = self.dialect.statement(|sql| limits::delete_expired(sql, names));
+            deleted += self.write(Purpose::Work, vec![delete]).await?[0];
         }
         Ok(deleted)
     }

@@ -153,7 +153,7 @@ fn give_up(sql: &Sql, why: &GiveUp, rows: &str) -> String {
 /// Copies the `rows` to the end of a line. A copy counts as having failed, so it supersedes no newer message.
 fn rejoin(sql: &Sql, line: i64, rows: &str) -> String {
     const KEPT: &str = "subscriber, queue, state, run_at, sent_at, attempts, disconnects, suspicion, stack, error_detail,
-        overtaken, created_at, started_at, message_seq, id, source, topic, `key`, size, headers, body";
+        overtaken, group_name, created_at, started_at, message_seq, id, source, topic, `key`, size, headers, body";
     format!(
         "INSERT INTO sendoff_outbox_delivery (line, first_seq, failures, {KEPT})
          SELECT {}, coalesce(first_seq, seq), coalesce(failures, '[]'), {KEPT} FROM {rows} ORDER BY d.seq",

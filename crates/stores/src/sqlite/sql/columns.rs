@@ -1,7 +1,7 @@
 //! Columns that schema versions add to existing tables.
 
 /// The version, an existence check and the `ALTER TABLE`. They run before that version's migration.
-pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 28] = [
+pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 29] = [
     (
         3,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox') WHERE name = 'holds')",
@@ -132,6 +132,11 @@ pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 28] = [
         12,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_delivery') WHERE name = 'started_at')",
         "ALTER TABLE sendoff_outbox_delivery ADD COLUMN started_at INTEGER",
+    ),
+    (
+        12,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_delivery') WHERE name = 'group_name')",
+        "ALTER TABLE sendoff_outbox_delivery ADD COLUMN group_name TEXT",
     ),
     (
         12,

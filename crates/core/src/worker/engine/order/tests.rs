@@ -20,8 +20,8 @@ impl BusySubscriber {
 
     fn next(&self) -> Work {
         let due = [
-            (Work::Backlog, Timestamp::MIN, Work::Backlog),
-            (Work::Retries, Timestamp::MAX, Work::Retries),
+            (QueueKind::Main, Timestamp::MIN, Work::Backlog),
+            (QueueKind::Retry, Timestamp::MAX, Work::Retries),
         ];
         self.order.next(due.into_iter()).unwrap().0
     }

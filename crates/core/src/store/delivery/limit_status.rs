@@ -1,0 +1,123 @@
+//! What workers report of a subscriber's limits and groups, and what operators see of them.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::limit::Limit;
+
+/// One worker's limits for one subscriber.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct LimitReport {
+    pub(crate) limit: Option<Limit>,
+    pub(crate) group_by: Option<String>,
+    pub(crate) group_limit: Option<Limit>,
+    /// The name of the limit that has lately kept a due delivery waiting.
+    pub(crate) waits_for: Option<String>,
+}
+
+/// A subscriber's limits and groups, over all workers.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct LimitStatus {
+    /// The limit that it shares, as one of its workers defines it.
+    pub limit: Option<Limit>,
+    /// The running handlers of all subscribers that name that limit.
+    pub running: u64,
+    /// Their attempts per second, in about the last minute.
+    pub attempts_per_s: f64,
+    /// The header whose values take turns.
+    pub group_by: Option<String>,
+    /// The limit of each group.
+    pub group_limit: Option<Limit>,
+    /// The groups with the most deliveries, each with their number. The messages without the header have an
+    /// empty name. Only [`SubscriberStatus::read`](super::SubscriberStatus::read) sets this.
+    pub largest_groups: Vec<(String, u64)>,
+    /// The limit for which due deliveries wait.
+    pub waits_for: Option<Limit>,
+    /// How many of its workers lack a limit that another has. They are older, or run other code, and ignore it.
+    pub unlimited_workers: usize,
+}
+
+impl LimitStatus {
+    /// How many groups [`Self::largest_groups`] lists.
+    pub const GROUPS_LISTED: usize = 5;
+
+    /// Combines the reports of a subscriber's workers. `None` if none of them has a limit or groups.
+    pub(super) fn of<'a>(workers: impl Iterator<Item = Option<&'a LimitReport>>) -> Option<Self> {
+        let workers = Vec::from_iter(workers);
+        let reports = Vec::from_iter(workers.iter().copied().flatten());
+        if reports.is_empty() {
+            return None;
+        }
+
+        let limit = reports.iter().find_map(|report| report.limit.clone());
+        let group_limit = reports.iter().find_map(|report| report.group_limit.clone());
+        let has_both = |report: &LimitReport| {
+            report.limit.is_some() == limit.is_some()
+                && report.group_limit.is_some() == group_limit.is_some()
+        };
+        let unlimited_workers = workers
+            .iter()
+            .filter(|report| !has_both(report.unwrap_or(&LimitReport::default())))
+            .count();
+
+        Some(Self {
+            limit,
+            group_by: reports.iter().find_map(|report| report.group_by.clone()),
+            group_limit,
+            waits_for: reports.iter().find_map(|report| report.awaited().cloned()),
+            unlimited_workers,
+            ..Self::default()
+        })
+    }
+
+    /// Says which limit it waits for, and how much of a shared one is used.
+    pub(super) fn waiting_detail(&self) -> Option<String> {
+        let awaited = self.waits_for.as_ref()?;
+        if self.limit.as_ref().map(Limit::name) != Some(awaited.name()) {
+            return Some(format!("has groups that wait for their limit {awaited}"));
+        }
+        Some(format!("waits for its limit {awaited}: {}", self.usage()?))
+    }
+
+    /// How much of the shared limit is used, such as "95% of its rate in the last minute, 12 running".
+    #[must_use]
+    pub fn usage(&self) -> Option<String> {
+        let limit = self.limit.as_ref()?;
+
+        let starts = limit.starts_max().and_then(|(starts_max, period)| {
+            let share = self.attempts_per_s * period.as_secs_f64() / f64::from(starts_max);
+            // With less than a start a minute, the last minute says little.
+            let is_known = period.as_secs() <= u64::from(starts_max) * 60;
+            is_known.then(|| format!("{:.0}% of its rate in the last minute", share * 100.0))
+        });
+        let running = format!("{} running", self.running);
+
+        Some(Vec::from_iter(starts.into_iter().chain([running])).join(", "))
+    }
+}
+
+impl LimitReport {
+    fn awaited(&self) -> Option<&Limit> {
+        let name = self.waits_for.as_deref()?;
+        self.limit.iter().chain(&self.group_limit).find(|limit| limit.name() == name)
+    }
+}
+
+/// Gives each status the use of its limit by all subscribers. Each comes with its own running handlers and rate.
+pub(super) fn add_usage(all: &mut [(&mut LimitStatus, u64, f64)]) {
+    let mut totals = BTreeMap::<String, (u64, f64)>::new();
+    for (status, running, attempts_per_s) in all.iter() {
+        let Some(limit) = &status.limit else { continue };
+        let total = totals.entry(limit.name().to_owned()).or_default();
+        total.0 += running;
+        total.1 += attempts_per_s;
+    }
+
+    for (status, ..) in all {
+        let total = status.limit.as_ref().and_then(|limit| totals.get(limit.name()));
+        (status.running, status.attempts_per_s) = total.copied().unwrap_or_default();
+    }
+}

@@ -1,0 +1,272 @@
+//! Decides how many handlers one limit lets start, from its stored state. It does no I/O.
+//!
+//! A subscriber that finds the limit used by others joins its list of waiting subscribers. One start is kept for
+//! each that is ahead, so subscribers take turns even if they run in different workers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::store::delivery::{Holder, Limit, LimitChange, Rate, StoredLimit};
+use crate::time::{Timestamp, between, whole_micros};
+
+/// The longest wait between two looks at a limit. Its rate may be corrected, or a start given back.
+const LOOK_MAX: Duration = Duration::from_secs(1);
+
+/// How often to look for a free place. A worker whose handler ends fills that place itself, so this is rarely needed.
+const LOOK_FOR_PLACE: Duration = Duration::from_millis(200);
+
+/// The same for a subscriber on the waiting list, for which others leave a place free.
+const LOOK_FOR_TURN: Duration = Duration::from_millis(50);
+
+/// A subscriber leaves the waiting list if it has not used its turn for this long.
+const TURN_KEPT_FOR: Duration = Duration::from_secs(2);
+
+/// The stored [`StoredLimit::details`].
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Details {
+    /// The time between starts that led to the stored `next_at`.
+    interval_us: u64,
+    /// The version that granted the latest starts, and their subscriber.
+    granted_in: i64,
+    granted_to: String,
+    /// The waiting subscribers, first come first, each with the time at which it loses its turn.
+    waiting: Vec<(String, i64)>,
+}
+
+/// How long a limit keeps a subscriber waiting.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Wait {
+    pub(super) time: Duration,
+    pub(super) reason: Reason,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reason {
+    /// The next start is allowed once the time has passed.
+    NextStart,
+    /// The next start is further away, or is another subscriber's.
+    LaterStart,
+    /// The end of a handler may end the wait sooner.
+    Place,
+}
+
+pub(super) struct Meter {
+    rate: Option<Rate>,
+    running_max: Option<usize>,
+    now: Timestamp,
+    version: i64,
+    next_at: Timestamp,
+    details: Details,
+    /// The tickets whose deliveries are still claimed.
+    tickets: BTreeSet<(String, i64)>,
+    /// By subscriber, its claimed deliveries and the starts that it has just taken.
+    running: BTreeMap<String, usize>,
+    /// By subscriber, the starts that it has just taken.
+    taken: BTreeMap<String, u32>,
+    has_refund: bool,
+    is_changed: bool,
+}
+
+impl Meter {
+    /// `holders` must include every delivery that the stored tickets name. For a group's limit, it has only that group's.
+    pub(super) fn new<'a>(
+        limit: &Limit,
+        stored: &StoredLimit,
+        holders: impl Iterator<Item = &'a Holder>,
+        now: Timestamp,
+    ) -> Self {
+        let mut details: Details = serde_json::from_str(&stored.details).unwrap_or_default();
+        details.waiting.retain(|(_, until)| now.as_microsecond() < *until);
+
+        let stored_tickets = BTreeSet::from_iter(stored.claims());
+        let mut tickets = BTreeSet::new();
+        let mut running = BTreeMap::new();
+        for Holder { subscriber, claim, .. } in holders {
+            if stored_tickets.contains(&(subscriber.as_str(), *claim)) {
+                tickets.insert((subscriber.clone(), *claim));
+                *running.entry(subscriber.clone()).or_default() += 1;
+            }
+        }
+
+        let rate = limit.spacing();
+        let next_at = rate.map_or(now, |rate| next_start(rate, stored.next_at, &details, now));
+
+        // Only a clock that was set back leaves a turn this far in the future.
+        let latest_turn = later(next_at.max(now), TURN_KEPT_FOR * 2).as_microsecond();
+        details.waiting.retain(|(_, until)| *until <= latest_turn);
+
+        Self {
+            rate,
+            running_max: limit.running_max().map(|handlers| handlers as usize),
+            now,
+            version: stored.version,
+            next_at,
+            details,
+            tickets,
+            running,
+            taken: BTreeMap::new(),
+            has_refund: false,
+            is_changed: false,
+        }
+    }
+
+    /// The version that [`Self::change`] stores.
+    pub(super) fn next_version(&self) -> i64 {
+        self.version.saturating_add(1)
+    }
+
+    pub(super) fn has_rate(&self) -> bool {
+        self.rate.is_some()
+    }
+
+    /// How many handlers its rate lets start now.
+    pub(super) fn starts(&self) -> usize {
+        let Some(rate) = self.rate else { return usize::MAX };
+        if self.next_at > self.now {
+            return 0;
+        }
+
+        let overdue = between(self.next_at, self.now).min(rate.slack());
+        usize::try_from(overdue.as_micros() / rate.interval().as_micros()).unwrap_or(0) + 1
+    }
+
+    /// How many more handlers may run.
+    pub(super) fn places(&self) -> usize {
+        self.running_max.map_or(usize::MAX, |max| max.saturating_sub(self.running.values().sum()))
+    }
+
+    /// Whether this subscriber may start a handler.
+    pub(super) fn allows(&self, subscriber: &str) -> bool {
+        self.starts().min(self.places()) > self.ahead_of(subscriber)
+    }
+
+    /// How many waiting subscribers go first. While places are scarce, those with fewer running handlers do.
+    fn ahead_of(&self, subscriber: &str) -> usize {
+        let waiting = &self.details.waiting;
+        let are_places_scarce = self.places() <= waiting.len();
+        let rank = |name: &str| {
+            let running = self.running.get(name).filter(|_| are_places_scarce);
+            let position = waiting.iter().position(|(other, _)| other == name);
+            (running.copied().unwrap_or(0), position.unwrap_or(usize::MAX))
+        };
+
+        waiting.iter().filter(|(other, _)| rank(other) < rank(subscriber)).count()
+    }
+
+    pub(super) fn take(&mut self, subscriber: &str) {
+        if let Some(rate) = self.rate {
+            let due_at = self.next_at.max(earlier(self.now, rate.slack()));
+            self.next_at = later(due_at, rate.interval());
+        }
+
+        *self.running.entry(subscriber.to_owned()).or_default() += 1;
+        *self.taken.entry(subscriber.to_owned()).or_default() += 1;
+
+        self.details.waiting.retain(|(other, _)| other != subscriber);
+        self.details.granted_in = self.next_version();
+        subscriber.clone_into(&mut self.details.granted_to);
+        self.is_changed = true;
+    }
+
+    /// Takes back starts of the grant with this version. After a later grant, that could overfill a period.
+    pub(super) fn give_back(&mut self, version: i64, starts: u32) {
+        if let Some(rate) = self.rate.filter(|_| self.details.granted_in == version) {
+            self.next_at = earlier(self.next_at, rate.interval().saturating_mul(starts));
+            self.has_refund = true;
+            self.is_changed = true;
+        }
+    }
+
+    /// Notes that the subscriber has a due delivery that it may not start.
+    pub(super) fn line_up(&mut self, subscriber: &str) {
+        if !self.is_contested(subscriber) {
+            return;
+        }
+
+        let until = later(self.next_at.max(self.now), TURN_KEPT_FOR).as_microsecond();
+        let renew_below = later(self.next_at.max(self.now), TURN_KEPT_FOR / 2).as_microsecond();
+        match self.details.waiting.iter_mut().find(|(other, _)| other == subscriber) {
+            Some((_, kept_until)) if *kept_until >= renew_below => return,
+            Some((_, kept_until)) => *kept_until = until,
+            None => self.details.waiting.push((subscriber.to_owned(), until)),
+        }
+        self.is_changed = true;
+    }
+
+    pub(super) fn is_contested(&self, subscriber: &str) -> bool {
+        let waiting = self.details.waiting.iter().map(|(name, _)| name);
+        let mut users = waiting.chain(self.running.keys()).chain([&self.details.granted_to]);
+        users.any(|user| !user.is_empty() && user != subscriber)
+    }
+
+    /// When to look again, for a subscriber that it does not allow to start.
+    pub(super) fn wait(&self, subscriber: &str) -> Wait {
+        let until_start = between(self.now, self.next_at);
+        let interval = self.rate.map_or(LOOK_FOR_TURN, Rate::interval);
+
+        let (time, reason) = if until_start > LOOK_MAX {
+            (LOOK_MAX, Reason::LaterStart)
+        } else if self.starts() == 0 {
+            (until_start, Reason::NextStart)
+        } else if self.places() > self.ahead_of(subscriber) {
+            (interval.min(LOOK_FOR_TURN), Reason::LaterStart)
+        } else if self.is_contested(subscriber) {
+            (LOOK_FOR_TURN, Reason::Place)
+        } else {
+            (LOOK_FOR_PLACE, Reason::Place)
+        };
+        Wait { time, reason }
+    }
+
+    /// What to store under this name, if anything has changed.
+    pub(super) fn change(mut self, name: String) -> Option<LimitChange> {
+        if !self.is_changed {
+            return None;
+        }
+
+        let taken: u32 = self.taken.values().sum();
+        let next_in_us = self.rate.filter(|_| taken > 0).map(|rate| {
+            whole_micros(rate.interval().saturating_mul(taken)).cast_signed()
+                - whole_micros(rate.slack()).cast_signed()
+        });
+
+        // A worker that misses the reply gives the same starts back again.
+        if self.has_refund && taken == 0 {
+            self.details.granted_in = 0;
+        }
+        self.details.interval_us = self.rate.map_or(0, |rate| whole_micros(rate.interval()));
+
+        let tickets = self.tickets.iter().map(|(taker, claim)| StoredLimit::ticket(taker, *claim));
+        let next = StoredLimit {
+            version: self.next_version(),
+            next_at: self.next_at,
+            details: serde_json::to_string(&self.details).unwrap_or_default(),
+            tickets: tickets.collect(),
+        };
+        let takers = self.running_max.map(|_| self.taken.into_keys().collect()).unwrap_or_default();
+        Some(LimitChange { name, next, next_in_us, takers })
+    }
+}
+
+/// The stored time of the next start, corrected for a rate that was raised or a clock that was set back since.
+fn next_start(rate: Rate, stored: Timestamp, details: &Details, now: Timestamp) -> Timestamp {
+    let excess = Duration::from_micros(details.interval_us).saturating_sub(rate.interval());
+    let next_at = earlier(stored, excess);
+
+    let is_possible = between(now, next_at) <= rate.interval() + LOOK_MAX;
+    if is_possible { next_at } else { now }
+}
+
+fn later(time: Timestamp, by: Duration) -> Timestamp {
+    time.checked_add(by).unwrap_or(Timestamp::MAX)
+}
+
+fn earlier(time: Timestamp, by: Duration) -> Timestamp {
+    time.checked_sub(by).unwrap_or(Timestamp::MIN)
+}
+
+#[cfg(test)]
+mod tests;
