@@ -12,7 +12,7 @@ pub(crate) mod browse;
 pub(crate) mod delivery;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 pub(crate) mod inbox;
-#[cfg(any(feature = "mysql", feature = "postgres"))]
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub(crate) mod lease;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub(crate) mod locks;

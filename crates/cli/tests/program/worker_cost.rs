@@ -1,4 +1,4 @@
-//! What a worker costs PostgreSQL, counted in statements, plans and bytes of WAL.
+//! What a worker costs its database, counted in statements, plans and bytes of WAL.
 
 use std::time::{Duration, Instant};
 
@@ -69,6 +69,37 @@ fn an_idle_worker_makes_few_statements_and_little_wal() {
 
     // The usual figure is about 20. A busy machine makes it open connections, whose statements count too.
     assert!(statements < 25.0 && wal_bytes < 500.0);
+}
+
+#[test]
+fn an_idle_worker_writes_little_more_than_its_heartbeats_to_sqlite() {
+    // A page of the default size, with its header in the WAL.
+    const FRAME_BYTES: f64 = 4096.0 + 24.0;
+
+    let folder = Folder::with_store();
+    let mut billing = Application::spawn(folder.command(&["worker"]), &start(&json!({})));
+    billing.next("ready");
+
+    // An open snapshot keeps SQLite from reusing the WAL, so each write makes the file longer.
+    let reader = folder.database();
+    until("the WAL is empty", || {
+        let is_busy = reader.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0));
+        is_busy.is_ok_and(|is_busy: bool| !is_busy)
+    });
+    reader.execute_batch("BEGIN").unwrap();
+    assert!(reader.prepare("SELECT 1 FROM sendoff_lane").unwrap().exists([]).unwrap());
+
+    // The relay takes its lane, and then writes its expiry ahead.
+    std::thread::sleep(Duration::from_secs(5));
+
+    let wal_bytes = || std::fs::metadata(folder.path("shop.db-wal")).unwrap().len() as f64;
+    let began = Instant::now();
+    let before = wal_bytes();
+    std::thread::sleep(Duration::from_secs(30));
+    let pages_per_second = (wal_bytes() - before) / FRAME_BYTES / began.elapsed().as_secs_f64();
+
+    // Two heartbeats every 2 s and a registration every 10 s make 1.1. The lane would add 0.5.
+    assert!(pages_per_second > 0.0 && pages_per_second < 1.4, "{pages_per_second} pages a second");
 }
 
 #[test]

@@ -11,6 +11,7 @@ use super::settle::HeldKey;
 use super::store::HeldCursor;
 use super::worker::Session;
 use super::{schema, sql};
+use crate::sql::lease::WRITE_AHEAD;
 use crate::sql::outbox::later;
 
 /// Keys with held rows that one lease call checks for orphans. Later calls continue with the rest.
@@ -34,7 +35,7 @@ pub(super) fn lease(
         let now = Session::now(tx)?;
         let until = later(now, request.ttl);
         tx.prepare_cached(sql::RELAYS_SHORTEN)?.execute([now])?;
-        tx.prepare_cached(sql::LANE_SHORTEN)?.execute([until])?;
+        tx.prepare_cached(sql::LANE_SHORTEN)?.execute([until, now])?;
         heartbeat(tx, request, &this, (now, until))?;
         let dead = remove_dead_relays(tx, request, &this)?;
         release_and_renew(tx, request, until)?;
@@ -55,7 +56,7 @@ pub(super) fn lease(
             *cursor = repair_orphans(tx, cursor.take(), now)?;
         }
         if request.ask == Ask::All && lanes.is_empty() {
-            tx.prepare_cached(sql::RELAY_DELETE)?.execute([me])?;
+            delete_relay(tx, me)?;
         }
         let relays: i64 =
             tx.prepare_cached(sql::RELAYS_COUNT)?.query_row([now], |row| row.get(0))?;
@@ -76,7 +77,7 @@ fn heartbeat(
 ) -> Result<(), Failure> {
     let me = request.relay.as_str();
     if request.ask == Ask::Leave {
-        tx.prepare_cached(sql::RELAY_DELETE)?.execute([me])?;
+        delete_relay(tx, me)?;
     } else {
         tx.prepare_cached(sql::RELAY_WRITE)?.execute((
             me,
@@ -91,6 +92,13 @@ fn heartbeat(
         ))?;
     }
     tx.prepare_cached(sql::RELAYS_LAPSED_DELETE)?.execute([now])?;
+    Ok(())
+}
+
+/// Without its heartbeat, nothing would end a lease that was written ahead.
+fn delete_relay(tx: &Connection, id: &str) -> Result<(), Failure> {
+    tx.prepare_cached(sql::LANE_END_WITH_HEARTBEAT)?.execute([id])?;
+    tx.prepare_cached(sql::RELAY_DELETE)?.execute([id])?;
     Ok(())
 }
 
@@ -117,25 +125,41 @@ fn remove_dead_relays(
         }
     }
     for id in &dead {
-        tx.prepare_cached(sql::RELAY_DELETE)?.execute([id])?;
+        delete_relay(tx, id)?;
     }
     Ok(dead)
 }
 
 fn release_and_renew(tx: &Connection, request: &LeaseRequest, until: i64) -> Result<(), Failure> {
     let me = request.relay.as_str();
+    let ahead = if may_write_ahead(tx, request)? { later(until, WRITE_AHEAD) } else { until };
+
     for lease in request.release.iter().filter(|lease| lease.lane == Lane(0)) {
         tx.prepare_cached(sql::LANE_RELEASE)?.execute((me, lease.epoch, lease.floor))?;
     }
     for lease in request.keep.iter().filter(|lease| lease.lane == Lane(0)) {
-        tx.prepare_cached(sql::LANE_EXTEND)?.execute((me, lease.epoch, until, lease.floor))?;
+        tx.prepare_cached(sql::LANE_EXTEND)?.execute((
+            me,
+            lease.epoch,
+            lease.floor,
+            until,
+            ahead,
+        ))?;
     }
     if request.ask != Ask::Leave {
         // Also renew a lane acquired by a call whose response was lost. This call's grant lists
         // it, so it must last the full term.
-        tx.prepare_cached(sql::LANE_RENEW)?.execute((me, until))?;
+        tx.prepare_cached(sql::LANE_RENEW)?.execute((me, until, ahead))?;
     }
     Ok(())
+}
+
+/// A relay that leaves has no heartbeat, and relays of other versions may not look at one.
+fn may_write_ahead(tx: &Connection, request: &LeaseRequest) -> Result<bool, Failure> {
+    let has_other_version =
+        tx.prepare_cached(sql::HAS_OTHER_VERSION)?.exists([env!("CARGO_PKG_VERSION")])?;
+
+    Ok(request.ask != Ask::Leave && !has_other_version)
 }
 
 fn read_lane(tx: &Connection, file: &DatabaseFile) -> Result<LaneRow, Failure> {

@@ -62,6 +62,15 @@ macro_rules! is_paused {
     };
 }
 
+/// When the lease of a `sendoff_lane` row ends. Its expiry may have been written ahead, so the
+/// owner's heartbeat ends it too. A relay that has left has no heartbeat.
+macro_rules! lease_end {
+    () => {
+        "min(lease_until, coalesce(
+            (SELECT h.lease_until FROM sendoff_relay h WHERE h.id = owner), lease_until))"
+    };
+}
+
 pub(super) mod action;
 pub(super) mod barrier;
 pub(super) mod columns;
@@ -331,9 +340,17 @@ pub(super) const RELAY_WRITE: &str = "INSERT INTO sendoff_relay
 pub(super) const RELAYS_SHORTEN: &str =
     "UPDATE sendoff_relay SET lease_until = ?1 + lease_us WHERE lease_until > ?1 + lease_us";
 
-/// The lane's lease ends with its owner's heartbeat or, if the owner has left, at `?1`.
+/// The lane's lease ends with its owner's heartbeat or, if the owner has left, at `?1`. Nothing is
+/// written while the heartbeat still runs at `?2`.
 pub(super) const LANE_SHORTEN: &str = "UPDATE sendoff_lane SET lease_until = min(lease_until,
-    coalesce((SELECT r.lease_until FROM sendoff_relay r WHERE r.id = owner), ?1))";
+        coalesce((SELECT r.lease_until FROM sendoff_relay r WHERE r.id = owner), ?1))
+      WHERE NOT EXISTS (SELECT 1 FROM sendoff_relay r WHERE r.id = owner AND r.lease_until > ?2)";
+
+/// Takes back what was written ahead for relay `?1`.
+pub(super) const LANE_END_WITH_HEARTBEAT: &str =
+    concat!("UPDATE sendoff_lane SET lease_until = ", lease_end!(), " WHERE owner = ?1");
+
+pub(super) const HAS_OTHER_VERSION: &str = "SELECT 1 FROM sendoff_relay WHERE version IS NOT ?1";
 
 pub(super) const RELAY_DELETE: &str = "DELETE FROM sendoff_relay WHERE id = ?1";
 
@@ -350,11 +367,13 @@ pub(super) const LANE: &str =
 pub(super) const LANE_RELEASE: &str = "UPDATE sendoff_lane SET owner = NULL, floor = ?3
     WHERE lane = 0 AND owner = ?1 AND epoch = ?2";
 
-pub(super) const LANE_EXTEND: &str = "UPDATE sendoff_lane SET lease_until = ?3, floor = ?4
-    WHERE lane = 0 AND owner = ?1 AND epoch = ?2";
+/// Stores the low watermark `?3` and the expiry `?5`, unless the stored ones will do.
+pub(super) const LANE_EXTEND: &str = "UPDATE sendoff_lane SET floor = ?3, lease_until = ?5
+    WHERE lane = 0 AND owner = ?1 AND epoch = ?2
+      AND (floor <> ?3 OR lease_until NOT BETWEEN ?4 AND ?5)";
 
-pub(super) const LANE_RENEW: &str =
-    "UPDATE sendoff_lane SET lease_until = ?2 WHERE lane = 0 AND owner = ?1";
+pub(super) const LANE_RENEW: &str = "UPDATE sendoff_lane SET lease_until = ?3
+    WHERE lane = 0 AND owner = ?1 AND lease_until NOT BETWEEN ?2 AND ?3";
 
 pub(super) const LANE_TAKE: &str = "UPDATE sendoff_lane
     SET owner = ?1, epoch = epoch + 1, lease_until = ?2 WHERE lane = 0";

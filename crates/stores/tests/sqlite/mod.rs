@@ -13,6 +13,7 @@ mod locks;
 mod notifications;
 mod processes;
 mod relay;
+mod renewals;
 mod retention;
 mod sends;
 mod set_back;

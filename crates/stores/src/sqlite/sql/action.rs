@@ -11,8 +11,11 @@ pub(in crate::sqlite) const CANCEL: &str = concat!(
 
 pub(in crate::sqlite) const EXISTS: &str = "SELECT 1 FROM sendoff_outbox WHERE seq = ?1";
 
-pub(in crate::sqlite) const REVOKE_EXPIRED: &str = "UPDATE sendoff_lane
-    SET owner = NULL, epoch = epoch + 1 WHERE owner IS NOT NULL AND lease_until <= ?1";
+pub(in crate::sqlite) const REVOKE_EXPIRED: &str = concat!(
+    "UPDATE sendoff_lane SET owner = NULL, epoch = epoch + 1 WHERE owner IS NOT NULL AND ",
+    lease_end!(),
+    " <= ?1"
+);
 
 /// Whether row `$o` is parked for request `r`. Claims take rows that are parked for anything else,
 /// and no row lock shows it.

@@ -50,8 +50,11 @@ pub(in crate::sqlite) const STATS_HELD: &str = "SELECT count(*) FROM (SELECT 1
 pub(in crate::sqlite) const STATS_PUBLISHED: &str =
     "SELECT published FROM sendoff_total WHERE one = 1";
 
-pub(in crate::sqlite) const STATS_LEASED: &str =
-    "SELECT count(*) FROM sendoff_lane WHERE owner IS NOT NULL AND lease_until > ?1";
+pub(in crate::sqlite) const STATS_LEASED: &str = concat!(
+    "SELECT count(*) FROM sendoff_lane WHERE owner IS NOT NULL AND ",
+    lease_end!(),
+    " > ?1"
+);
 
 pub(in crate::sqlite) const FIND: &str = concat!(
     "SELECT k.id, k.source, k.sent_at, sendoff_outbox.seq, topic, key, octet_length(body),
@@ -59,7 +62,9 @@ pub(in crate::sqlite) const FIND: &str = concat!(
             CASE WHEN held AND key IS NOT NULL THEN (",
     blocker_of_outer!("id"),
     ") END,
-            (SELECT owner FROM sendoff_lane WHERE lane = 0 AND lease_until > ?3),
+            (SELECT owner FROM sendoff_lane WHERE lane = 0 AND ",
+    lease_end!(),
+    " > ?3),
             ",
     is_paused!(),
     "

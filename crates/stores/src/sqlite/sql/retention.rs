@@ -107,7 +107,9 @@ pub(in crate::sqlite) const RECENT: &str = concat!(
             CASE WHEN held AND sendoff_outbox.key IS NOT NULL THEN (",
     blocker_of_outer!("id"),
     ") END,
-            (SELECT owner FROM sendoff_lane WHERE lane = 0 AND lease_until > ?2),
+            (SELECT owner FROM sendoff_lane WHERE lane = 0 AND ",
+    lease_end!(),
+    " > ?2),
             ",
     is_paused!(),
     ", k.seq
