@@ -11,6 +11,7 @@ from pathlib import Path
 import drivers
 import pytest
 from asgiref.sync import async_to_sync, sync_to_async
+from conftest import Store
 from django.db import connections, transaction
 from django.tasks import task, task_backends
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskResultMismatch
@@ -248,6 +249,17 @@ def test_a_hook_reads_a_tasks_headers(store, monkeypatch, option):
         write.enqueue(7)
         worker.drain()
     assert (seen, store.effects()) == ([("shop-7", f"{__name__}.write")], [7])
+
+
+def test_tasks_are_grouped_and_limited_by_a_header(store: Store) -> None:
+    hourly = sendoff.Limit("shop", rate=1, per=timedelta(hours=1))
+
+    with backend(headers=tenant_headers, group_by="tenant", group_limit=hourly, concurrency=1):
+        for shop in (1, 1, 1, 2):
+            write.enqueue(shop)
+        with worker:
+            eventually(lambda: 2 in store.effects() and 1 in store.effects())
+    assert store.effects() == [1, 2]
 
 
 @pytest.mark.parametrize("option", [{"tenant": "a"}, lambda _: "a", lambda _: {"tenant": 1}])

@@ -14,6 +14,7 @@ from ._status import DeliveryStatus, MessageStatus
 from ._webhook import verify
 from ._worker.blocking import Worker
 from ._worker.context import Context
+from ._worker.limit import Limit
 from ._worker.tick import Tick
 
 __all__ = [
@@ -25,6 +26,7 @@ __all__ = [
     "InvalidDelivery",
     "InvalidInput",
     "Isolation",
+    "Limit",
     "Message",
     "MessageCounts",
     "MessageDetails",

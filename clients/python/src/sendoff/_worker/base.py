@@ -85,6 +85,9 @@ class BaseWorker:
 
         A third parameter gets the `Context`. With `transaction=False`, the handler gets the pool instead of a
         connection, and each message is delivered at least once.
+
+        `limit` is a `Limit` that all replicas share. `group_by` names a header whose values take turns, and messages
+        without it form one group. `group_limit` is a `Limit` that applies to each value.
         """
         return self._add(name, topics, handler, options)
 

@@ -11,6 +11,7 @@ from .._errors import InvalidInput
 from .._once import Consumer
 from .._topics import compile_patterns
 from .binary import Feature
+from .limit import Limit, limit_fields
 from .parameters import Parameters
 from .tick import Timing
 
@@ -28,6 +29,9 @@ _PROTOCOLS = {
     "period_max_ms": 4,
     "broker": 4,
     "discard_after_ms": 5,
+    "limit": 5,
+    "group_by": 5,
+    "group_limit": 5,
 }
 
 
@@ -46,6 +50,9 @@ class Options(TypedDict, total=False):
     latest: bool
     wait: timedelta | None
     broker: str | None
+    limit: Limit | None
+    group_by: str | None
+    group_limit: Limit | None
 
 
 class ScheduleOptions(Options, total=False):
@@ -100,6 +107,8 @@ def _fields(options: Options) -> dict[str, int]:
         raise InvalidInput("transaction must be True or False")
     if not isinstance(options.get("isolation"), Isolation | None):
         raise InvalidInput("isolation must be a member of sendoff.Isolation")
+    if not isinstance(options.get("group_by"), str | None):
+        raise InvalidInput("group_by must be the name of a header")
     fields: dict[str, int] = {"timeout_ms": 60_000} | ({} if transaction else {"transaction": False})
     for name, most in {"concurrency": 1000, "batch_max": 100, "attempts_max": 2**31 - 1}.items():
         if (value := options.get(name)) is not None:
@@ -131,6 +140,9 @@ def _newer_fields(options: Options, schedule: Timing | None) -> dict[str, object
         "continue_after_give_up": options.get("continue_after_give_up"),
         "period_max_ms": _milliseconds(options, "period_max"),
         "discard_after_ms": _milliseconds(options, "discard_after"),
+        "limit": limit_fields("limit", options.get("limit")),
+        "group_by": options.get("group_by"),
+        "group_limit": limit_fields("group_limit", options.get("group_limit")),
     }
     return {name: value for name, value in fields.items() if value is not None and value is not False}
 

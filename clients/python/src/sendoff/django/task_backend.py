@@ -36,6 +36,8 @@ class Backend(BaseTaskBackend):
 
     - `keep_results` turns on `get_result`. Each successful task's arguments and return value are then stored.
     - `headers` is a function, or its dotted path. It gets each new `TaskResult`, and returns the message's headers.
+
+    `group_by` can name one of those headers, or `sendoff-task`, which has the task's dotted path.
     """
 
     supports_defer = True
