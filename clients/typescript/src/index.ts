@@ -20,6 +20,7 @@ export { migrate, schema } from "./schema.js";
 export type { StandardSchema } from "./standard-schema.js";
 export { type RequestHeaders, verify, type VerifyOptions } from "./webhook.js";
 export type { Around, AroundTransaction, AttemptContext, CallContext, GiveUpContext, HandlerContext } from "./worker/context.js";
+export type { Limit } from "./worker/limit.js";
 export type { Schedule, Tick } from "./worker/schedule.js";
 export type { ScheduleOptions, SubscribeOptions } from "./worker/subscriber.js";
 export { type DrainOptions, type RunTickOptions, Worker, type WorkerOptions } from "./worker/index.js";

@@ -8,6 +8,7 @@ import type { Log } from "../log.js";
 import { matches } from "../topics.js";
 import { checkPattern, checkOptions } from "../validate.js";
 import type { Around, AroundTransaction, AttemptContext, GiveUpContext } from "./context.js";
+import { checkLimit, type Limit, limitFields } from "./limit.js";
 import { onTicks, type Tick } from "./schedule.js";
 
 export interface SubscribeOptions<Tx = unknown, M = Delivery> {
@@ -23,6 +24,12 @@ export interface SubscribeOptions<Tx = unknown, M = Delivery> {
   timeoutMs?: number | undefined;
   /** How many of its handlers run at once in this worker. Default: the worker's limit, or 10 without a transaction. */
   concurrency?: number | undefined;
+  /** A limit that all replicas share, as do all subscribers that name it. */
+  limit?: Limit | undefined;
+  /** A header whose values take turns. Messages without it form one group. A schedule cannot have it. */
+  groupBy?: string | undefined;
+  /** With `groupBy`, a limit that applies to each value of the header. */
+  groupLimit?: Limit | undefined;
   /** Lets this many messages of a backlog share a transaction. If one fails, all run again, alone. Default 1. */
   batchMax?: number | undefined;
   /** The level of its transactions, including that of `onGiveUp`. Default: the pool's. SQLite is always serializable. */
@@ -67,7 +74,7 @@ const DAY_MS = 86_400_000;
 /** The binary checks their values. */
 const PROTOCOL_3_OPTIONS = ["latest", "waitMs", "continueAfterGiveUp"] as const;
 const PROTOCOL_4_OPTIONS = ["periodMaxMs", "broker"] as const;
-const PROTOCOL_5_OPTIONS = ["discardAfterMs"] as const;
+const PROTOCOL_5_OPTIONS = ["discardAfterMs", "limit", "groupBy", "groupLimit"] as const;
 
 export function subscriber(driver: Driver, given: Omit<Subscriber, "isolation" | "transaction" | "timeoutMs">): Subscriber {
   const { name, topics, schedule, work, options } = given;
@@ -108,6 +115,10 @@ function checkSubscribeOptions(options: Options): void {
   if (batchMax > 1 && !transaction) throw invalid("batchMax needs a transaction");
   if (backoffFirstMs > backoffMaxMs) throw invalid("backoffFirstMs must not exceed backoffMaxMs");
   if (onGiveUp !== undefined && typeof onGiveUp !== "function") throw invalid("onGiveUp must be a function");
+
+  checkLimit("limit", options.limit);
+  checkLimit("groupLimit", options.groupLimit);
+  if (options.groupBy !== undefined && typeof options.groupBy !== "string") throw invalid("groupBy must be the name of a header");
 }
 
 /** Its entry in the line `start`. */
@@ -130,6 +141,9 @@ export function registration({ name, topics, schedule, transaction, timeoutMs, o
     period_max_ms: options.periodMaxMs,
     broker: options.broker,
     discard_after_ms: options.discardAfterMs,
+    limit: limitFields(options.limit),
+    group_by: options.groupBy,
+    group_limit: limitFields(options.groupLimit),
   };
 }
 
