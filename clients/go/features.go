@@ -16,6 +16,12 @@ func (r registration) newestOption() (name string, protocol int) {
 	switch {
 	case r.DiscardAfter != nil:
 		return "DiscardAfter", 5
+	case r.Limit != nil:
+		return "Limit", 5
+	case r.GroupBy != nil:
+		return "GroupBy", 5
+	case r.GroupLimit != nil:
+		return "GroupLimit", 5
 	case r.Broker != "":
 		return "Broker", 4
 	case r.PeriodMax != nil:

@@ -49,6 +49,9 @@ type Subscription[Tx any] struct {
 	inTransaction bool
 	schedule      *scheduleFields
 	discardAfter  *int64 // In milliseconds.
+	limit         *limitFields
+	groupBy       *string
+	groupLimit    *limitFields
 	handle        func(context.Context, Tx, *Delivery) error
 	giveUp        func(context.Context, Tx, *Delivery, GiveUp) error
 }
@@ -92,13 +95,17 @@ func (s *Subscription[Tx]) OnGiveUp(handler func(ctx context.Context, tx Tx, d *
 // DiscardAfter discards a message once it has been quarantined for this long, which frees its key. The time is at least a second.
 // By default, a quarantined message stays until an operator acts. Call it before the worker starts.
 func (s *Subscription[Tx]) DiscardAfter(quarantined time.Duration) *Subscription[Tx] {
-	if s.worker.run.Load() != nil {
-		s.worker.client.logger.Warn("sendoff: DiscardAfter has no effect until the worker's next start", "subscriber", s.options.Name)
-	}
+	s.warnIfRunning("DiscardAfter")
 
 	milliseconds := quarantined.Milliseconds()
 	s.discardAfter = &milliseconds
 	return s
+}
+
+func (s *Subscription[Tx]) warnIfRunning(option string) {
+	if s.worker.run.Load() != nil {
+		s.worker.client.logger.Warn("sendoff: "+option+" has no effect until the worker's next start", "subscriber", s.options.Name)
+	}
 }
 
 func (s Subscriber) checkIsolation(dialect driver.Dialect) error {
@@ -129,6 +136,9 @@ type registration struct {
 	PeriodMax           *int64          `json:"period_max_ms,omitempty"`
 	Broker              string          `json:"broker,omitempty"`
 	DiscardAfter        *int64          `json:"discard_after_ms,omitempty"`
+	Limit               *limitFields    `json:"limit,omitempty"`
+	GroupBy             *string         `json:"group_by,omitempty"`
+	GroupLimit          *limitFields    `json:"group_limit,omitempty"`
 }
 
 func (s *Subscription[Tx]) registration() registration {
@@ -143,7 +153,8 @@ func (s *Subscription[Tx]) registration() registration {
 
 	return registration{o.Name, append([]string{}, o.Topics...), s.inTransaction, s.giveUp != nil, s.timeout().Milliseconds(),
 		o.BackoffFirst.Milliseconds(), o.BackoffMax.Milliseconds(), o.AttemptsMax, o.Concurrency, o.BatchMax,
-		s.schedule, o.Latest, o.Wait.Milliseconds(), o.ContinueAfterGiveUp, periodMax, o.Broker, s.discardAfter}
+		s.schedule, o.Latest, o.Wait.Milliseconds(), o.ContinueAfterGiveUp, periodMax, o.Broker, s.discardAfter,
+		s.limit, s.groupBy, s.groupLimit}
 }
 
 func (s *Subscription[Tx]) timeout() time.Duration { return cmp.Or(s.options.Timeout, defaultTimeout) }
