@@ -12,6 +12,9 @@ record Protocol(int version, String reason) {
     /** Newest first. */
     private static final List<Option> OPTIONS = List.of(
         new Option("discard_after_ms", "discardAfter", 5, "0.1.7"),
+        new Option("limit", "limit", 5, "0.1.7"),
+        new Option("group_by", "groupBy", 5, "0.1.7"),
+        new Option("group_limit", "groupLimit", 5, "0.1.7"),
         new Option("broker", "broker", 4, "0.1.6"),
         new Option("period_max_ms", "periodMax", 4, "0.1.6"),
         new Option("schedule", "schedule", 3, "0.1.5"),

@@ -4,6 +4,7 @@ import java.sql.Connection;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.TreeMap;
 
 /** A subscriber's options. Set them before the worker starts, which is when the relay checks them. */
@@ -52,6 +53,21 @@ public final class Subscriber {
     /** How many of its handlers run at once in each worker. */
     public Subscriber concurrency(int value) {
         return set("concurrency", value);
+    }
+
+    /** A limit that all replicas share, as do all subscribers that name it. */
+    public Subscriber limit(Limit value) {
+        return set("limit", value.fields);
+    }
+
+    /** Lets the values of this header take turns. Messages without it form one group. A schedule cannot have it. */
+    public Subscriber groupBy(String header) {
+        return set("group_by", Objects.requireNonNull(header));
+    }
+
+    /** With {@link #groupBy}, a limit that applies to each value of the header. */
+    public Subscriber groupLimit(Limit value) {
+        return set("group_limit", value.fields);
     }
 
     /** After this long, the handler's connection is closed and its thread is interrupted. The default is a minute. */

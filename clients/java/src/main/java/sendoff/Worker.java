@@ -271,7 +271,7 @@ public final class Worker implements AutoCloseable {
         var command = new ProcessBuilder(Binary.find(binary), subcommand);
         var environment = command.environment();
         // The relay would warn of Spring's properties, which are not its settings.
-        environment.keySet().removeIf(name -> name.matches("SENDOFF_(WORKER_.*|SCHEMA|MIGRATE|POOL_URL)"));
+        environment.keySet().removeIf(name -> name.matches("SENDOFF_(WORKER_.*|LIMITS_.*|SCHEMA|MIGRATE|POOL_URL)"));
         environment.putAll(variables);
         environment.put("SENDOFF_POSTGRES_SCHEMA", sendoff.schema);
         pool().url().ifPresent(url -> environment.put("SENDOFF_POOL_URL", url));

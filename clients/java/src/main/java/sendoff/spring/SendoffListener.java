@@ -31,6 +31,18 @@ public @interface SendoffListener {
 
     int concurrency() default 0;
 
+    /**
+     * The name of a {@link sendoff.Limit} that all replicas share, as do all listeners and schedules that name it. The properties
+     * {@code sendoff.limits.NAME.rate}, {@code .per} and {@code .running} define it. The default of {@code per} is a second.
+     */
+    String limit() default "";
+
+    /** A header whose values take turns. Messages without it form one group. */
+    String groupBy() default "";
+
+    /** With {@link #groupBy}, the name of a limit that applies to each value of the header. It is defined as for {@link #limit}. */
+    String groupLimit() default "";
+
     int attemptsMax() default 0;
 
     int batchMax() default 0;

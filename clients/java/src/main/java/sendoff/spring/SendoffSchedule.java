@@ -39,6 +39,9 @@ public @interface SendoffSchedule {
     /** A level in the method's {@code @Transactional} overrides this one. */
     Isolation isolation() default Isolation.DEFAULT;
 
+    /** The name of a limit that all replicas share. See {@link SendoffListener#limit}. */
+    String limit() default "";
+
     int attemptsMax() default 0;
 
     String timeout() default "";

@@ -13,6 +13,7 @@ import org.springframework.core.annotation.MergedAnnotation;
 import org.springframework.transaction.annotation.Isolation;
 import org.springframework.util.Assert;
 import org.springframework.util.ReflectionUtils;
+import sendoff.Limit;
 import sendoff.Schedule;
 import sendoff.Subscriber;
 import sendoff.Worker;
@@ -34,6 +35,7 @@ record Subscriptions(Worker worker, ApplicationContext context) {
         duration(given.getString("backoffFirst"), subscriber::backoffFirst);
         duration(given.getString("backoffMax"), subscriber::backoffMax);
         duration(given.getString("discardAfter"), subscriber::discardAfter);
+        limit(given.getString("limit"), subscriber::limit);
         String onGiveUp = given.getString("onGiveUp");
         if (onGiveUp.isEmpty()) return;
         Method[] named = ReflectionUtils.getUniqueDeclaredMethods(found.type(), each -> each.getName().equals(onGiveUp));
@@ -49,6 +51,10 @@ record Subscriptions(Worker worker, ApplicationContext context) {
         if (given.latest()) subscriber.latest();
         if (given.continueAfterGiveUp()) subscriber.continueAfterGiveUp();
         duration(given.waitFor(), subscriber::waitFor);
+
+        String groupBy = resolve(given.groupBy());
+        if (!groupBy.isEmpty()) subscriber.groupBy(groupBy);
+        limit(given.groupLimit(), subscriber::groupLimit);
 
         String broker = resolve(given.broker());
         if (!broker.isEmpty()) subscriber.broker(broker);
@@ -83,6 +89,11 @@ record Subscriptions(Worker worker, ApplicationContext context) {
 
     private void duration(String text, Consumer<Duration> option) {
         if (!text.isEmpty()) option.accept(DurationStyle.detectAndParse(resolve(text)));
+    }
+
+    private void limit(String text, Consumer<Limit> option) {
+        String name = resolve(text);
+        if (!name.isEmpty()) option.accept(LimitProperties.read(context.getEnvironment(), name));
     }
 
     private String resolve(String text) {
