@@ -9,6 +9,7 @@ import { inDatabase } from "./fleet.ts";
 import { printIdle } from "./idle.ts";
 import { printKafka } from "./kafka.ts";
 import { printLight } from "./light.ts";
+import { printLimits } from "./limits.ts";
 import { type Figures, meter } from "./meter.ts";
 import { printRuns, printTargets, printVerdicts, type Runs } from "./report.ts";
 import { measureSchedules, printSchedules, scheduleVerdicts } from "./schedules.ts";
@@ -19,9 +20,10 @@ import { isNeeded, type Series } from "./targets.ts";
 import { TRAFFIC, type Traffic, WORKLOADS } from "./workloads.ts";
 
 const [flag, text] = [{ type: "boolean" }, { type: "string" }] as const;
-const options = { quick: flag, json: flag, idle: flag, light: flag, far: flag, kafka: flag, sizing: flag, snapshot: flag, schedules: flag, targets: flag, only: text, rounds: text, traffic: text, rate: text };
+const options = { quick: flag, json: flag, idle: flag, light: flag, limits: flag, far: flag, kafka: flag, sizing: flag, snapshot: flag, schedules: flag, targets: flag, only: text, rounds: text, traffic: text, rate: text };
 const { values, positionals } = parseArgs({ options, allowPositionals: true });
-const rounds = Number(values.rounds ?? (values.quick ? 1 : 5));
+const usualRounds = values.limits ? 3 : 5;
+const rounds = Number(values.rounds ?? (values.quick ? 1 : usualRounds));
 const traffics = (values.traffic?.split(",") ?? TRAFFIC) as Traffic[];
 const workloads = positionals.length > 0 ? positionals : Object.keys(WORKLOADS);
 assert.ok(traffics.every((traffic) => TRAFFIC.includes(traffic)), `--traffic takes ${TRAFFIC.join(", ")}`);
@@ -38,7 +40,8 @@ if (values.far) await printFar(admin, url, rounds, values.quick ? 5 : 11);
 if (values.snapshot) await printSnapshot(admin, url, values.quick ? 3 : 20);
 if (values.kafka) await printKafka(admin, url, rounds, values.quick ? 100_000 : 1_000_000);
 if (values.sizing) await printSizing(admin, url, rounds);
-if (values.idle || values.light || values.far || values.kafka || values.sizing || values.snapshot) process.exit(0);
+if (values.limits) await printLimits(admin, url, { cases: values.only?.split(","), workloads, rounds, isQuick: Boolean(values.quick) });
+if (values.idle || values.light || values.limits || values.far || values.kafka || values.sizing || values.snapshot) process.exit(0);
 
 function beside(file: string): string {
   return fileURLToPath(new URL(file, import.meta.url));

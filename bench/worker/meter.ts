@@ -42,9 +42,13 @@ function cpu(all: Process[], pid: number): { own: number; children: number } {
   return { own: self.ownUs, children: all.filter(({ parent }) => parent === pid).reduce((sum, { ownUs }) => sum + ownUs, self.endedChildrenUs) };
 }
 
+export function childPid(pid: number): number | undefined {
+  return processes().find(({ parent }) => parent === pid)?.pid;
+}
+
 export function childPeakMib(pid: number): number {
-  const child = processes().find(({ parent }) => parent === pid);
-  const peak = child && /VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${child.pid}/status`, "utf8"));
+  const child = childPid(pid);
+  const peak = child === undefined ? null : /VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${child}/status`, "utf8"));
   return Number(peak?.[1] ?? 0) / 1024;
 }
 

@@ -21,7 +21,7 @@ export function summary(numbers: number[], digits: number): string {
 }
 
 /** Each round's ratio to the best of the others in that round. */
-function ratios(own: Figures[], others: Figures[][], figure: keyof Figures, best = Math.max): number[] {
+export function ratios(own: Figures[], others: Figures[][], figure: keyof Figures, best = Math.max): number[] {
   return own.map((run, round) => Number(run[figure]) / best(...others.map((theirs) => Number(theirs[round][figure]))));
 }
 
@@ -54,7 +54,7 @@ export function printVerdicts(verdicts: Verdict[]): void {
   const rows = verdicts.map(([title, measured, bound]) => {
     const [text, isMet] = "min" in bound ? [`≥ ${bound.min}`, median(measured) >= bound.min] : [`≤ ${bound.max}`, median(measured) <= bound.max];
     if (measured.length === 0) return [title, "", text, "not measured"];
-    return [title, summary(measured, 2), text, isMet ? "met" : "MISSED"];
+    return [title, summary(measured, 2) || "0", text, isMet ? "met" : "MISSED"];
   });
   printTable(["", "measured", "target", "result"], rows);
 }

@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { setTimeout } from "node:timers/promises";
 import pg from "pg";
 import { CROWDS } from "./crowds.ts";
-import { type Job, SIDES, transaction } from "./sides.ts";
+import { type Extras, type Job, SIDES, transaction } from "./sides.ts";
 import { type Traffic, WORKLOADS } from "./workloads.ts";
 
 export interface Plan {
@@ -17,6 +17,9 @@ export interface Plan {
   /** The number of live messages, and how many are sent each second. */
   samples: number;
   rate: number;
+  /** Spreads the messages over this many tenants, each with a key of its own. */
+  tenants?: number;
+  extras?: Extras;
 }
 
 /** A round prints each mark, and waits for a line that says that the meter has read its counters. */
@@ -30,14 +33,14 @@ export interface Timings {
   p99_ms?: number;
 }
 
-const { name, workload, traffic, url, backlog, samples, rate } = JSON.parse(process.argv[2]) as Plan;
+const { name, workload, traffic, url, backlog, samples, rate, tenants, extras } = JSON.parse(process.argv[2]) as Plan;
 const [system, variant] = name.split("+");
 const { work, inTransaction } = WORKLOADS[workload];
-const KEYS = variant === "one-key" ? 1 : 1000;
+const KEYS = variant === "one-key" ? 1 : (tenants ?? 1000);
 if (variant === "prepared") process.env["SENDOFF_POSTGRES_POOLER"] = "prepared";
 const pool = new pg.Pool({ connectionString: url, max: 10 });
 pool.on("error", console.error).on("connect", (client) => client.on("error", console.error));
-const side = await SIDES[system](pool, url);
+const side = await SIDES[system](pool, url, extras);
 const endCrowd = variant && KEYS > 1 && variant !== "pooled" && variant !== "prepared" && (await CROWDS[variant](pool, url));
 await pool.query("CREATE TABLE effects (n integer PRIMARY KEY)");
 
@@ -52,7 +55,8 @@ async function mark(reached: Mark): Promise<void> {
 
 function nextJob(): Job {
   const n = sentAt.push(performance.now()) - 1;
-  return { n, key: `key-${n % KEYS}`, padding: "x".repeat(216) };
+  const tenant = tenants === undefined ? undefined : `tenant-${n % tenants}`;
+  return { n, key: `key-${n % KEYS}`, padding: "x".repeat(216), tenant };
 }
 
 async function allCommitted(): Promise<void> {

@@ -1,6 +1,7 @@
 // The systems that are compared. Each has a pool of ten.
 
 import { execFileSync } from "node:child_process";
+import { setTimeout } from "node:timers/promises";
 import * as graphile from "graphile-worker";
 import type pg from "pg";
 import { PgBoss } from "pg-boss";
@@ -10,6 +11,15 @@ export interface Job {
   n: number;
   key: string;
   padding: string;
+  /** Sendoff also sends it as a header. */
+  tenant?: string;
+}
+
+/** What only Sendoff's side can add. */
+export interface Extras {
+  options?: Pick<Sendoff.SubscribeOptions, "concurrency" | "limit" | "groupBy">;
+  /** Gives the worker a second subscriber, with this many groups that wait for their limit. */
+  waitingGroups?: number;
 }
 
 export type Query = (sql: string, values: unknown[]) => Promise<unknown>;
@@ -23,7 +33,7 @@ export interface Side {
   stop(): Promise<unknown>;
 }
 
-type Open = (pool: pg.Pool, url: string) => Promise<Side>;
+type Open = (pool: pg.Pool, url: string, extras?: Extras) => Promise<Side>;
 
 export const TRANSACTIONS = 8;
 export const CALLS = 100;
@@ -45,19 +55,51 @@ function on(db: pg.Pool | pg.PoolClient): Query {
   return (sql, values) => db.query(sql, values);
 }
 
-async function sendoff(pool: pg.Pool, store: string, batchMax: number, client = "sendoff"): Promise<Side> {
+/** Subscribes `worker` to a backlog in which every group has used up its limit, so that the handler never runs. */
+async function addWaitingGroups(worker: Sendoff.Worker<pg.Pool>, pool: pg.Pool, store: string, groups: number): Promise<void> {
+  const { sendAll, Worker } = await import("sendoff");
+  const groupLimit = { name: "hourly", rate: 1, perMs: 3_600_000 };
+  const options = { transaction: false, concurrency: CALLS, groupBy: "tenant", groupLimit } as const;
+
+  const served = new Set<string | undefined>();
+  function serve(_: pg.Pool, { headers }: Sendoff.Delivery): void {
+    const tenant = headers["tenant"];
+    // The worker would catch an error, and the measurement would go on.
+    if (served.has(tenant)) {
+      console.error(`${tenant} has exceeded its limit`);
+      process.exit(1);
+    }
+    served.add(tenant);
+  }
+
+  // Each group's first message uses up the limit, and its second waits.
+  const messages = Array.from({ length: 2 * groups }, (_, n) => ({ topic: "reports", json: n, headers: { tenant: `tenant-${n % groups}` } }));
+  await transaction(pool, (tx) => sendAll(tx, messages));
+
+  const earlier = new Worker(pool, { store }).subscribe("reports", "reports", serve, options);
+  await earlier.start();
+  const signal = AbortSignal.timeout(120_000);
+  while (served.size < groups || (await pool.query("SELECT FROM sendoff.outbox LIMIT 1")).rowCount !== 0) await setTimeout(50, null, { signal });
+  await earlier.stop();
+
+  worker.subscribe("reports", "reports", serve, options);
+}
+
+async function sendoff(pool: pg.Pool, store: string, batchMax: number, client = "sendoff", { options, waitingGroups }: Extras = {}): Promise<Side> {
   const { send, sendAll, Worker } = (await import(client)) as typeof Sendoff;
   if (client === "baseline") process.env["SENDOFF_BINARY"] = `${process.env["SENDOFF_BENCH_BASELINE"]}/target/release/sendoff`;
   migrate(store);
   const worker = new Worker(pool, { store, concurrency: TRANSACTIONS });
-  const messageOf = (job: Job): Sendoff.Message => ({ topic: "jobs", key: job.key, json: job });
+  if (waitingGroups) await addWaitingGroups(worker, pool, store, waitingGroups);
+
+  const messageOf = (job: Job): Sendoff.Message => ({ topic: "jobs", key: job.key, json: job, headers: job.tenant ? { tenant: job.tenant } : undefined });
   return {
     send: (tx, job) => send(tx, messageOf(job)),
     fill: (jobs) => transaction(pool, (tx) => sendAll(tx, jobs.map(messageOf))),
     start(handle, inTransaction) {
       const work = (db: pg.Pool | pg.PoolClient, message: Sendoff.Delivery): unknown => handle(message.json(), on(db));
-      if (inTransaction) return worker.subscribe("jobs", "jobs", work, { batchMax }).start();
-      return worker.subscribe("jobs", "jobs", work, { transaction: false, concurrency: CALLS }).start();
+      if (inTransaction) return worker.subscribe("jobs", "jobs", work, { batchMax, ...options }).start();
+      return worker.subscribe("jobs", "jobs", work, { transaction: false, concurrency: CALLS, ...options }).start();
     },
     stop: () => worker.stop(),
   };
@@ -110,7 +152,7 @@ async function graphileWorker(pool: pg.Pool, connectionString: string, batches: 
 export const GO_SIDES = ["sendoff-go", "river"];
 
 export const SIDES: Record<string, Open> = {
-  sendoff: (pool, url) => sendoff(pool, url, 1),
+  sendoff: (pool, url, extras) => sendoff(pool, url, 1, "sendoff", extras),
   "sendoff-batches": (pool, url) => sendoff(pool, url, 10),
   "sendoff-other"(pool, url) {
     process.env["SENDOFF_BINARY"] = String(process.env["OTHER_BINARY"]);
