@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use sendoff_core::Message;
 use sendoff_core::consumer::HandlerError;
 use sendoff_core::schedule::Schedule;
-use sendoff_core::store::delivery::{SubscriberState, SubscriberStatus};
+use sendoff_core::store::delivery::{DeliveryState, SubscriberState, SubscriberStatus};
 use sendoff_core::store::{PauseAdmin, PauseScope};
 use sendoff_core::worker::{Delivery, Limit, Subscriber};
 use tokio::time::{Instant, sleep, timeout};
@@ -193,7 +193,7 @@ async fn a_second_tenant_passes_a_backlog_from_before_the_option() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_group_gets_no_more_handler_time_than_a_quick_one() {
+async fn a_slow_and_a_quick_group_each_get_two_fifths_of_the_handler_time() {
     for concurrency in [1, 4] {
         let shop = Shop::with("").await;
         let service = Service::default();
@@ -202,7 +202,7 @@ async fn a_slow_group_gets_no_more_handler_time_than_a_quick_one() {
 
         shop.run(&service.subscriber("sync").concurrency(concurrency).group_by("tenant"), 20).await;
         let seconds = [service.of_tenant("slow").len(), service.of_tenant("quick").len() / 5];
-        assert!(seconds[0].abs_diff(seconds[1]) <= 2 * concurrency, "{concurrency}: {seconds:?}");
+        assert!(seconds.iter().all(|own| *own >= 8 * concurrency), "{concurrency}: {seconds:?}");
     }
 }
 
@@ -241,6 +241,71 @@ async fn every_group_gets_a_turn_in_each_round_however_many_pages_they_fill() {
             );
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_of_new_groups_does_not_starve_an_old_one() {
+    for waiting_groups in [5, 60] {
+        let shop = Shop::with("").await;
+        let service = Service::default();
+        send(&shop, "old", 100, 50).await;
+
+        let stream = async {
+            sleep(SECOND / 2).await;
+            for group in 0..400 + waiting_groups {
+                send(&shop, &format!("new-{group}"), 1, 50).await;
+                if group >= waiting_groups {
+                    sleep(MILLISECOND * 50).await;
+                }
+            }
+        };
+        let began_at = Instant::now();
+        run(&shop, &[&service.subscriber("sync").concurrency(1).group_by("tenant")], stream).await;
+
+        let later =
+            service.calls(|call| call.tenant == "old" && call.began_at > began_at + SECOND * 2);
+        assert!(later.len() >= 3, "{waiting_groups}: {}", later.len());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn deliveries_that_need_no_handler_do_not_wait_for_turns_at_a_limit() {
+    let shop = Shop::with("").await;
+    let service = Service::default();
+    let crm = Limit::new("crm").running(1);
+    let [sync, busy] = ["sync", "busy"].map(|name| service.subscriber(name).limit(crm.clone()));
+    shop.worker(&sync).build().unwrap().register().await.unwrap();
+
+    send(&shop, "", 600, 1_000).await;
+    shop.run(&busy, 1).await;
+    shop.memory.pause(&PauseScope::Target("sync".to_owned()), "").await.unwrap();
+    run(&shop, &[&sync, &busy], sleep(SECOND * 4)).await;
+
+    let counts = shop.store.deliveries().unwrap().count(1_000).await.unwrap();
+    let parked = counts.iter().filter(|count| count.state == DeliveryState::Parked);
+    assert_eq!(parked.map(|count| count.deliveries).sum::<u64>(), 600);
+    assert_eq!(service.calls(|call| call.subscriber == "sync").len(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_subscriber_that_lacks_handlers_is_behind_although_it_has_a_limit() {
+    let shop = Shop::with("").await;
+    let sync = Service::default()
+        .subscriber("sync")
+        .concurrency(4)
+        .limit(Limit::new("crm").rate(10, SECOND));
+    for number in 0..400 {
+        send(&shop, "", 1, 500 + number * 37 % 1_000).await;
+    }
+
+    let check = async {
+        sleep(SECOND * 62).await;
+        for _ in 0..10 {
+            assert_eq!(status(&shop).await.state(), SubscriberState::Behind);
+            sleep(SECOND * 2).await;
+        }
+    };
+    run(&shop, &[&sync], check).await;
 }
 
 #[tokio::test(start_paused = true)]

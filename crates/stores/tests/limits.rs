@@ -13,6 +13,7 @@ use sendoff_core::backend::Store;
 use sendoff_core::store::delivery::{
     DeliveryFilter, Exchange, GroupWant, LimitChange, Original, QueueScan, StoredLimit, Subscribers,
 };
+use sendoff_core::time::Timestamp;
 use sendoff_core::worker::{Limit, Subscriber};
 use tokio::time::{Instant, sleep};
 
@@ -117,6 +118,35 @@ async fn a_newer_update_keeps_its_place<S: Database>() {
 
     let calls = calls.lock().unwrap();
     assert_eq!((calls.ended, calls.most_at_once[""]), (10, 1));
+}
+
+async fn a_busy_subscriber_leaves_room_for_a_limited_one<S: Database>() {
+    let (_subject, store) = migrated::<S>().await;
+    let busy_calls = Arc::new(Mutex::new(0));
+    let calls = Arc::default();
+
+    // With one message for each exchange, the worker always has an exchange to make.
+    let counted = Arc::clone(&busy_calls);
+    let busy = Subscriber::without_transaction("busy", ["busy"], move |_, _| {
+        *counted.lock().unwrap() += 1;
+        std::future::ready(Ok(()))
+    });
+    let limited = subscriber(&calls).limit(Limit::new("all").running(1));
+    let worker = worker(&store, &[busy.unwrap(), limited]);
+    worker.register().await.unwrap();
+
+    let backlog = (0..2_000).map(|_| Message::builder("shop", "busy").key("one").build().unwrap());
+    store.admin().send_all(&Vec::from_iter(backlog)).await.unwrap();
+
+    let check = async {
+        until(|| async { *busy_calls.lock().unwrap() > 0 }).await;
+        let message = Message::builder("shop", "work").header("tenant", "a").build().unwrap();
+        store.admin().send_all(&[message]).await.unwrap();
+
+        until(|| async { calls.lock().unwrap().ended == 1 }).await;
+        assert!(*busy_calls.lock().unwrap() < 2_000);
+    };
+    worker.run(check).await;
 }
 
 fn want(group: Option<&str>, rows_max: usize) -> GroupWant {
@@ -228,6 +258,11 @@ async fn groups_are_assigned_listed_and_claimed_in_pages<S: Database>() {
     groups.extend(front(&scan).await.groups);
     assert_eq!(groups.len(), 304);
 
+    scan.due_by = front(&scan).await.read_at;
+    assert_eq!(front(&scan).await.groups.len(), 54);
+    scan.due_by = Some(Timestamp::UNIX_EPOCH);
+    assert_eq!(front(&scan).await.groups, []);
+
     let mut exchange = grant(1, &[]);
     exchange.grant.wants = groups.iter().map(|(group, _)| want(Some(group), 2)).collect();
     assert_eq!(deliveries.exchange(&exchange).await.unwrap().rows.len(), 604);
@@ -257,6 +292,7 @@ on_each_database!(
     replicas_exceed_no_number_of_handlers,
     replicas_exceed_no_rate,
     a_newer_update_keeps_its_place,
+    a_busy_subscriber_leaves_room_for_a_limited_one,
     an_outdated_grant_changes_no_limit_and_claims_nothing,
     only_a_limit_that_was_unused_for_days_is_deleted,
     groups_are_assigned_listed_and_claimed_in_pages,

@@ -91,12 +91,14 @@ impl DeliveryTables {
         let due = self.due(&scan.queue, scan.from, now);
 
         let mut groups = BTreeMap::new();
-        for row in due.iter().filter(|row| row.group > scan.after_group) {
+        let due_by = scan.due_by.unwrap_or(now);
+        for row in due.iter().filter(|row| row.group > scan.after_group && row.run_at <= due_by) {
             groups.entry(row.group.clone().unwrap_or_default()).or_insert(row.run_at);
         }
 
         QueueFront {
             due_at: due.first().map(|row| row.run_at),
+            read_at: due.first().map(|_| now),
             ungrouped_seq: due.first().filter(|row| row.group.is_none()).map(|row| row.seq),
             groups: groups.into_iter().take(scan.groups_max).collect(),
         }

@@ -25,6 +25,9 @@ impl Leased {
         let lane = fixture.lease(&owner, TIMEOUT).await.lanes[0];
 
         let leased = Self { fixture, owner, lane };
+
+        // A renewal within the same millisecond would find the stored expiry late enough.
+        leased.run("UPDATE sendoff_lane SET lease_until = lease_until - 1000");
         leased.renew(Ask::Share).await;
         assert!(leased.number(EXPIRY) > leased.number(HEARTBEAT));
         leased

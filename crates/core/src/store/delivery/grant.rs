@@ -61,6 +61,8 @@ pub struct QueueScan {
     pub from: Timestamp,
     /// Lists only the groups after this one.
     pub after_group: Option<String>,
+    /// Lists only the groups with a delivery that was due at this time.
+    pub due_by: Option<Timestamp>,
     /// How many groups to list, which may be 0.
     pub groups_max: usize,
 }
@@ -71,6 +73,8 @@ pub struct QueueScan {
 pub struct QueueFront {
     /// The time of the oldest one.
     pub due_at: Option<Timestamp>,
+    /// The time of the read, if a delivery is due.
+    pub read_at: Option<Timestamp>,
     /// The seq of the oldest one, if that has no group.
     pub ungrouped_seq: Option<i64>,
     /// Their groups in the store's order of names, each with the time of its oldest one.

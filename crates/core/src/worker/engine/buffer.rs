@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::message::Message;
 use crate::store::PauseScope;
-use crate::store::delivery::{DeliveryRow, Membership, Transition, Want, queue};
+use crate::store::delivery::{DeliveryRow, Membership, QueueKind, Transition, Want, queue};
 use crate::worker::suspects;
 
 /// A claimed delivery that has not started within this time is released, so that another worker can take it.
@@ -129,11 +129,15 @@ impl Buffer {
             let job = Job { row, message, expires_at: Some(now + suspects::STARTS_WITHIN) };
             return self.suspects.push_back((subscriber, job));
         }
-        self.jobs[subscriber].push_back(Job {
-            row,
-            message,
-            expires_at: Some(now + STARTS_WITHIN),
-        });
+
+        // One that has missed its start before goes first, or it could miss it again and again.
+        let jobs = &mut self.jobs[subscriber];
+        let was_returned = |row: &DeliveryRow| row.queue_kind() == QueueKind::Returned;
+        let place = match was_returned(&row) {
+            true => jobs.iter().take_while(|job| was_returned(&job.row)).count(),
+            false => jobs.len(),
+        };
+        jobs.insert(place, Job { row, message, expires_at: Some(now + STARTS_WITHIN) });
     }
 
     /// Puts back the jobs of a shared transaction that has failed, to run one at a time.

@@ -265,8 +265,20 @@ impl Engine {
     fn plan_claims(&mut self, offered: Option<FanOut>, now: Instant) -> Exchange {
         let Self { demand, grants, slots, buffer, coalescer, results, .. } = self;
 
+        let had_survey = grants.has_survey();
         let (plan, room) = demand.plan(slots, buffer, coalescer, results, offered, now);
-        Exchange { grant: grants.plan(room, demand, slots, buffer, now), ..plan }
+        let plan = Exchange { grant: grants.plan(room, demand, slots, buffer, now), ..plan };
+
+        // A subscriber that its limit has refused leaves its free handlers to the others.
+        if had_survey && !plan.claims() {
+            return self.plan_claims(None, now);
+        }
+
+        if plan.grant.is_empty() {
+            Exchange { grant: grants.scout(demand, now), ..plan }
+        } else {
+            plan
+        }
     }
 
     /// Queues the results of the coalescer's round, if one is ready. Returns the claims that go with them.
@@ -379,7 +391,7 @@ impl Engine {
     /// Ends the claim of a delivery that has not started.
     fn release(&mut self, row: &DeliveryRow, transition: Transition, now: Instant) {
         self.results.add(row, transition, now);
-        self.grants.not_started(row, &mut self.demand);
+        self.grants.returned(row, &mut self.demand);
     }
 
     /// The jobs of a failed shared transaction never expire, so they would otherwise run throughout a pause.
@@ -429,6 +441,10 @@ impl Engine {
             let decision = match (decided, window.flatten()) {
                 (Err(decision), _) => *decision,
                 (Ok(_), Some(wait)) => Transition::Gather { wait }.into(),
+                (Ok(_), None) if self.grants.lacks_grant(subscriber, &row) => {
+                    self.finish(subscriber, &row, Transition::Unstart.into(), now);
+                    return;
+                }
                 (Ok(message), None) => {
                     if coalesces && self.coalescer.may_be_outdated(&row) {
                         self.coalescer.add(subscriber, row, message);
@@ -441,7 +457,7 @@ impl Engine {
 
             first = self.finish(subscriber, &row, decision, now);
             self.demand.skipped(subscriber);
-            self.grants.not_started(&row, &mut self.demand);
+            self.grants.skipped(subscriber, &row, &mut self.demand);
         }
     }
 

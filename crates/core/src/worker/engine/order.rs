@@ -80,15 +80,19 @@ pub(super) struct GroupOrder {
 }
 
 impl GroupOrder {
-    /// The group's lead, and the number of its latest start. The lowest goes next.
-    pub(super) fn standing(&self, group: &str) -> (Duration, u64) {
-        let (time, latest_start) = self.accounts.get(group).copied().unwrap_or_default();
-        (time.saturating_sub(self.level), latest_start)
+    pub(super) fn lead(&self, group: &str) -> Duration {
+        self.accounts.get(group).map_or(Duration::ZERO, |(time, _)| time.saturating_sub(self.level))
+    }
+
+    /// How many starts other groups have had since this one's latest. `None` if it is new, or is owed its turn.
+    pub(super) fn starts_since(&self, group: &str) -> Option<u64> {
+        let (_, latest_start) = self.accounts.get(group).filter(|(_, start)| *start > 0)?;
+        Some(self.starts - latest_start)
     }
 
     pub(super) fn started(&mut self, group: &str) {
         self.starts += 1;
-        self.level += self.standing(group).0;
+        self.level += self.lead(group);
 
         if self.accounts.len() >= GROUPS_MAX {
             let oldest_kept = self.starts.saturating_sub(GROUPS_MAX as u64 / 2);

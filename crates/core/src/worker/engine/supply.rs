@@ -102,9 +102,10 @@ impl Supply {
         self.due.insert(queue.to_owned(), from).is_some()
     }
 
-    pub(super) fn begin_survey(&mut self) {
+    /// Returns whether it was woken since the last survey began.
+    pub(super) fn begin_survey(&mut self) -> bool {
         self.has_news = false;
-        self.is_woken = false;
+        std::mem::take(&mut self.is_woken)
     }
 
     /// Notes what a survey has found in a queue: the time of its first due delivery, if it has one.

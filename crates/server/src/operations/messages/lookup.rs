@@ -226,7 +226,9 @@ fn waiting_for(waits_for: &WaitsFor, subscriber: Option<&SubscriberStatus>) -> S
 
     match (waits_for, stopped.and_then(SubscriberStatus::detail)) {
         // A limit may hold only other groups' messages.
-        (WaitsFor::Worker(_), Some(detail)) if is_limited => format!("{waits_for} The {detail}."),
+        (WaitsFor::Worker(_), Some(detail)) if is_limited => {
+            format!("Waiting for its turn. The {detail}.")
+        }
         _ if is_limited => waits_for.to_string(),
         (WaitsFor::Worker(_), Some(detail)) => format!("Waiting while {detail}."),
         (WaitsFor::Backoff(_) | WaitsFor::Handler(_) | WaitsFor::HungHandler(_), Some(detail)) => {

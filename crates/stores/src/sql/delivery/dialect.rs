@@ -246,6 +246,10 @@ impl Sql {
         if self.dialect == Dialect::Sqlite { "max" } else { "greatest" }
     }
 
+    pub(super) fn least(&self) -> &'static str {
+        if self.dialect == Dialect::Sqlite { "min" } else { "least" }
+    }
+
     /// The cast that a numeric argument of `substr` needs.
     pub(super) fn int(&self) -> &'static str {
         if self.dialect == Dialect::Postgres { "::integer" } else { "" }

@@ -34,6 +34,7 @@ impl GrantStore for Deliveries {
             if let Some(mut oldest) = results.next().and_then(|mut rows| rows.pop()) {
                 front.due_at = time(&mut oldest);
                 front.ungrouped_seq = integer(&mut oldest);
+                front.read_at = time(&mut oldest);
             }
 
             let page = if scan.groups_max > 0 { results.next() } else { None };

@@ -11,12 +11,11 @@ fn ready_at(sql: &Sql) -> &'static str {
     if sql.dialect == Dialect::Postgres { "coalesce(f.ready_at, -1)" } else { "f.ready_at" }
 }
 
-/// The text after `FROM` that reads the due deliveries `f` of a queue that have a group.
-fn due_in_groups(sql: &Sql, queue: &str, from: &str) -> String {
+/// The text after `FROM` that reads the ready deliveries `f` of a queue that have a group, between two times.
+fn due_in_groups(sql: &Sql, queue: &str, from: &str, until: &str) -> String {
     format!(
-        "{} WHERE f.queue = {queue} AND f.group_name IS NOT NULL AND {at} >= 0 AND {at} >= {from} AND {at} <= {}",
+        "{} WHERE f.queue = {queue} AND f.group_name IS NOT NULL AND {at} >= 0 AND {at} >= {from} AND {at} <= {until}",
         sql.deliveries("f", "group"),
-        sql.now(),
         at = ready_at(sql),
     )
 }
@@ -34,18 +33,19 @@ fn due(sql: &Sql, queue: &str, from: &str) -> String {
 fn due_in_group(sql: &Sql, queue: &str, group: &str, from: &str) -> String {
     format!(
         "{} AND f.group_name = {group} ORDER BY {}, f.seq",
-        due_in_groups(sql, queue, from),
+        due_in_groups(sql, queue, from, sql.now()),
         ready_at(sql)
     )
 }
 
-/// Returns the time of a queue's oldest due delivery, and its seq if it has no group.
+/// Returns the time of a queue's oldest due delivery, its seq if it has no group, and the present time.
 pub(super) fn oldest_due(sql: &Sql, scan: &QueueScan) -> String {
     let queue = sql.text(scan.queue.as_str());
     let from = sql.integer(scan.from.as_microsecond());
 
     format!(
-        "SELECT f.ready_at, CASE WHEN f.group_name IS NULL THEN f.seq END FROM {} LIMIT 1",
+        "SELECT f.ready_at, CASE WHEN f.group_name IS NULL THEN f.seq END, {} FROM {} LIMIT 1",
+        sql.now(),
         due(sql, &queue, &from)
     )
 }
@@ -55,7 +55,9 @@ pub(super) fn page(sql: &Sql, scan: &QueueScan) -> String {
     let queue = sql.text(scan.queue.as_str());
     let from = sql.integer(scan.from.as_microsecond());
     let groups_max = sql.count(scan.groups_max);
-    let due = due_in_groups(sql, &queue, &from);
+    let due_by = sql.integer(scan.due_by.map_or(i64::MAX, |time| time.as_microsecond()));
+    let until = format!("{}({due_by}, {})", sql.least(), sql.now());
+    let due = due_in_groups(sql, &queue, &from, &until);
     let start = match &scan.after_group {
         Some(group) => format!("f.group_name > {}", sql.text(group.as_str())),
         None => "f.group_name >= ''".to_owned(),
@@ -64,10 +66,9 @@ pub(super) fn page(sql: &Sql, scan: &QueueScan) -> String {
     // MySQL cannot start a correlated search in the middle of an index, but it can skip from group to group by itself.
     if sql.dialect == Dialect::MySql {
         return format!(
-            "SELECT f.group_name, min(f.ready_at) FROM {} WHERE f.queue = {queue} AND {start} AND f.ready_at BETWEEN {from} AND {}
+            "SELECT f.group_name, min(f.ready_at) FROM {} WHERE f.queue = {queue} AND {start} AND f.ready_at BETWEEN {from} AND {until}
               GROUP BY f.queue, f.group_name ORDER BY f.queue, f.group_name LIMIT {groups_max}",
             sql.deliveries("f", "group"),
-            sql.now(),
         );
     }
 

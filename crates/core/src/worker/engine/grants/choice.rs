@@ -2,9 +2,10 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
+use std::time::Duration;
 
 use super::meter::{Meter, Wait};
-use super::pages;
+use super::pages::{self, StillOpen};
 use crate::store::delivery::{GroupWant, Queue, QueueFront, QueueScan};
 use crate::time::Timestamp;
 use crate::worker::engine::order::{GroupOrder, Work, WorkOrder};
@@ -21,6 +22,7 @@ pub(super) struct Situation<'a> {
     pub(super) active: BTreeMap<&'a str, usize>,
     /// Whether to pass over a queue's group.
     pub(super) is_set_aside: &'a dyn Fn(&str, &str) -> bool,
+    pub(super) survey_took: Duration,
     pub(super) work_order: &'a WorkOrder,
     pub(super) group_order: &'a GroupOrder,
 }
@@ -28,6 +30,7 @@ pub(super) struct Situation<'a> {
 #[derive(Default)]
 pub(super) struct Choice {
     pub(super) wants: Vec<GroupWant>,
+    pub(super) still_open: StillOpen,
     /// The name of the limit that allows no further start, and for how long.
     pub(super) blocked_by: Option<(String, Wait)>,
 }
@@ -38,8 +41,10 @@ struct Candidate<'a> {
     queue: &'a str,
     due_at: Timestamp,
     work: Work,
-    /// Its place in its page.
-    position: usize,
+    /// Its place in its page, unless that page has all groups.
+    position: Option<usize>,
+    /// After this many starts of other groups, it has waited a whole round.
+    round: u64,
     rows_max: usize,
 }
 
@@ -63,6 +68,7 @@ impl<'a> Situation<'a> {
         let mut rows_left = self.rows;
         let mut open = BinaryHeap::from_iter((0..candidates.len()).map(|index| rank(index, 0)));
         let mut refusing = Vec::new();
+        let mut is_full = vec![false; candidates.len()];
         while rows_left > 0
             && let Some(Reverse((_, index))) = open.pop()
         {
@@ -73,6 +79,7 @@ impl<'a> Situation<'a> {
 
             if let Some(name) = names().find(refuses) {
                 refusing.push((name, chosen[index]));
+                is_full[index] = Some(name) != shared.as_ref();
                 continue;
             }
 
@@ -87,9 +94,14 @@ impl<'a> Situation<'a> {
         }
 
         let blocked_by = self.line_up(&refusing, meters).filter(|_| rows_left > 0);
+        let not_full = candidates.iter().zip(is_full).filter(|(_, is_full)| !is_full);
+        let still_open =
+            not_full.map(|(one, _)| (one.queue.to_owned(), one.group.to_owned())).collect();
+
         let wants = candidates.iter().zip(chosen).filter(|(_, rows)| *rows > 0);
         Choice {
             wants: wants.map(|(candidate, rows)| self.want(candidate, rows)).collect(),
+            still_open,
             blocked_by,
         }
     }
@@ -113,7 +125,7 @@ impl<'a> Situation<'a> {
 
             // A group's turn would go unused while the shared limit refuses too.
             if starts == 0 && shared_wait.is_none_or(|(shared, _)| shared == name) {
-                meter.line_up(self.subscriber);
+                meter.line_up(self.subscriber, self.survey_took);
             }
             waits.push((name, meter.wait(self.subscriber)));
         }
@@ -133,7 +145,9 @@ impl<'a> Situation<'a> {
                 front.due_at.filter(|_| self.limits.group_by.is_none()).map(|at| ("", at));
 
             // A page's groups must not get the share of those on other pages.
-            let sharing = if pages::is_whole(scan, front) { 1 } else { scan.groups_max };
+            let is_whole = pages::is_whole(scan, front);
+            let sharing = if is_whole { 1 } else { scan.groups_max };
+            let round = scan.groups_max as u64;
             let rows_max = self.rows.div_ceil(sharing);
             let queue = scan.queue.as_str();
             let kind = Queue::parse(queue).kind;
@@ -141,7 +155,9 @@ impl<'a> Situation<'a> {
 
             for (position, (group, due_at)) in listed.chain(unnamed).enumerate() {
                 if !(self.is_set_aside)(queue, group) {
-                    let candidate = Candidate { group, queue, due_at, work, position, rows_max };
+                    let position = (!is_whole).then_some(position);
+                    let candidate =
+                        Candidate { group, queue, due_at, work, position, round, rows_max };
                     by_group.entry(group).or_default().push((kind.clone(), due_at, candidate));
                 }
             }
@@ -160,12 +176,16 @@ impl<'a> Situation<'a> {
         are_starts_scarce: bool,
     ) -> impl Ord + use<> {
         let active = self.active.get(candidate.group).copied().unwrap_or(0);
-        let (lead, latest_start) = self.group_order.standing(candidate.group);
+        let lead = self.group_order.lead(candidate.group);
         let usage = if are_starts_scarce { (chosen, None) } else { (active + chosen, Some(lead)) };
 
         let is_backlog = candidate.work == Work::Backlog;
         let is_deferred = !is_backlog && self.work_order.first() == Work::Backlog;
-        (is_deferred, usage, latest_start, is_backlog, candidate.position)
+
+        // A new group counts as having waited one round. With more, a stream of new groups would starve the others.
+        let waited =
+            self.group_order.starts_since(candidate.group).unwrap_or(u64::MAX).min(candidate.round);
+        (is_deferred, usage, Reverse(waited), is_backlog, candidate.position, candidate.due_at)
     }
 
     fn want(&self, candidate: &Candidate<'_>, rows_max: usize) -> GroupWant {

@@ -1,7 +1,8 @@
 //! Decides how many handlers one limit lets start, from its stored state. It does no I/O.
 //!
 //! A subscriber that finds the limit used by others joins its list of waiting subscribers. One start is kept for
-//! each that is ahead, so subscribers take turns even if they run in different workers.
+//! each that is ahead, so subscribers take turns even if they run in different workers. A subscriber may be unable
+//! to use its turn, so a start is kept only for as long as that costs none of the rate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,6 +24,12 @@ const LOOK_FOR_TURN: Duration = Duration::from_millis(50);
 /// A subscriber leaves the waiting list if it has not used its turn for this long.
 const TURN_KEPT_FOR: Duration = Duration::from_secs(2);
 
+/// The same for a limit with places, unless the database is slow. A place that is kept for it is idle meanwhile.
+const PLACE_KEPT_FOR: Duration = Duration::from_millis(300);
+
+/// A limit that was unused for this long allows no catching up. Cold handlers start late, and need the slack for that.
+const IDLE_AFTER: Duration = Duration::from_secs(1);
+
 /// The stored [`StoredLimit::details`].
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -32,6 +39,8 @@ struct Details {
     /// The version that granted the latest starts, and their subscriber.
     granted_in: i64,
     granted_to: String,
+    /// Until when that subscriber may use a start again that it has given back.
+    turn_ends_at: i64,
     /// The waiting subscribers, first come first, each with the time at which it loses its turn.
     waiting: Vec<(String, i64)>,
 }
@@ -66,6 +75,8 @@ pub(super) struct Meter {
     running: BTreeMap<String, usize>,
     /// By subscriber, the starts that it has just taken.
     taken: BTreeMap<String, u32>,
+    /// The next start has gone unused for so long that keeping it for a waiting subscriber would waste it.
+    is_start_overdue: bool,
     has_refund: bool,
     is_changed: bool,
 }
@@ -108,6 +119,7 @@ impl Meter {
             tickets,
             running,
             taken: BTreeMap::new(),
+            is_start_overdue: rate.is_some_and(|rate| between(stored.next_at, now) >= rate.slack()),
             has_refund: false,
             is_changed: false,
         }
@@ -140,11 +152,18 @@ impl Meter {
 
     /// Whether this subscriber may start a handler.
     pub(super) fn allows(&self, subscriber: &str) -> bool {
-        self.starts().min(self.places()) > self.ahead_of(subscriber)
+        let ahead = self.ahead_of(subscriber);
+        let kept_starts = if self.is_start_overdue { 0 } else { ahead };
+
+        self.starts() > kept_starts && self.places() > ahead
     }
 
     /// How many waiting subscribers go first. While places are scarce, those with fewer running handlers do.
     fn ahead_of(&self, subscriber: &str) -> usize {
+        if self.has_turn_left(subscriber) {
+            return 0;
+        }
+
         let waiting = &self.details.waiting;
         let are_places_scarce = self.places() <= waiting.len();
         let rank = |name: &str| {
@@ -156,10 +175,24 @@ impl Meter {
         waiting.iter().filter(|(other, _)| rank(other) < rank(subscriber)).count()
     }
 
+    /// A start that was given back has not used up its subscriber's turn. But a long run of claims that need no
+    /// handler must not keep the others waiting, so a turn lasts no longer than the time between two starts.
+    fn has_turn_left(&self, subscriber: &str) -> bool {
+        self.has_refund
+            && self.taken.is_empty()
+            && self.details.granted_to == subscriber
+            && self.now.as_microsecond() < self.details.turn_ends_at
+    }
+
     pub(super) fn take(&mut self, subscriber: &str) {
         if let Some(rate) = self.rate {
             let due_at = self.next_at.max(earlier(self.now, rate.slack()));
             self.next_at = later(due_at, rate.interval());
+            self.is_start_overdue = false;
+
+            if self.taken.is_empty() && !self.has_turn_left(subscriber) {
+                self.details.turn_ends_at = later(self.now, rate.interval()).as_microsecond();
+            }
         }
 
         *self.running.entry(subscriber.to_owned()).or_default() += 1;
@@ -181,13 +214,17 @@ impl Meter {
     }
 
     /// Notes that the subscriber has a due delivery that it may not start.
-    pub(super) fn line_up(&mut self, subscriber: &str) {
+    pub(super) fn line_up(&mut self, subscriber: &str, survey_took: Duration) {
         if !self.is_contested(subscriber) {
             return;
         }
 
-        let until = later(self.next_at.max(self.now), TURN_KEPT_FOR).as_microsecond();
-        let renew_below = later(self.next_at.max(self.now), TURN_KEPT_FOR / 2).as_microsecond();
+        let kept_for = match self.running_max {
+            Some(_) => (PLACE_KEPT_FOR + survey_took * 10).min(TURN_KEPT_FOR),
+            None => TURN_KEPT_FOR,
+        };
+        let until = later(self.next_at.max(self.now), kept_for).as_microsecond();
+        let renew_below = later(self.next_at.max(self.now), kept_for / 2).as_microsecond();
         match self.details.waiting.iter_mut().find(|(other, _)| other == subscriber) {
             Some((_, kept_until)) if *kept_until >= renew_below => return,
             Some((_, kept_until)) => *kept_until = until,
@@ -205,14 +242,16 @@ impl Meter {
     /// When to look again, for a subscriber that it does not allow to start.
     pub(super) fn wait(&self, subscriber: &str) -> Wait {
         let until_start = between(self.now, self.next_at);
-        let interval = self.rate.map_or(LOOK_FOR_TURN, Rate::interval);
+        let until_free = self.rate.map_or(LOOK_FOR_TURN, |rate| {
+            between(self.now, later(self.next_at, rate.slack())).min(rate.interval())
+        });
 
         let (time, reason) = if until_start > LOOK_MAX {
             (LOOK_MAX, Reason::LaterStart)
         } else if self.starts() == 0 {
             (until_start, Reason::NextStart)
         } else if self.places() > self.ahead_of(subscriber) {
-            (interval.min(LOOK_FOR_TURN), Reason::LaterStart)
+            (until_free.min(LOOK_FOR_TURN), Reason::LaterStart)
         } else if self.is_contested(subscriber) {
             (LOOK_FOR_TURN, Reason::Place)
         } else {
@@ -251,13 +290,14 @@ impl Meter {
     }
 }
 
-/// The stored time of the next start, corrected for a rate that was raised or a clock that was set back since.
+/// The stored time of the next start, corrected for a rate that was raised, a clock that was set back, or a long rest.
 fn next_start(rate: Rate, stored: Timestamp, details: &Details, now: Timestamp) -> Timestamp {
     let excess = Duration::from_micros(details.interval_us).saturating_sub(rate.interval());
     let next_at = earlier(stored, excess);
 
     let is_possible = between(now, next_at) <= rate.interval() + LOOK_MAX;
-    if is_possible { next_at } else { now }
+    let is_idle = between(next_at, now) > IDLE_AFTER;
+    if is_possible && !is_idle { next_at } else { now }
 }
 
 fn later(time: Timestamp, by: Duration) -> Timestamp {

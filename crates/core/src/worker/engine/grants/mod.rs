@@ -10,8 +10,10 @@ mod choice;
 mod grouping;
 mod meter;
 mod pages;
+mod scout;
 mod survey;
 mod taker;
+mod waiting;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,6 +40,8 @@ pub(super) struct Grants {
     phase: Phase,
     /// One of these subscribers has a result that no exchange has taken yet.
     has_unstored: bool,
+    /// The running exchange has such a result.
+    is_storing: bool,
     /// An exchange has just ended. A survey then begins even beside new results, which might never stop coming.
     follows_exchange: bool,
     /// By line, the group whose start the running exchange passes on to a newer update.
@@ -70,6 +74,7 @@ impl Grants {
             takers: takers.map(|(index, _)| (index, Taker::default())).collect(),
             phase: Phase::Idle,
             has_unstored: false,
+            is_storing: false,
             follows_exchange: false,
             transferred: BTreeMap::new(),
         }
@@ -77,6 +82,10 @@ impl Grants {
 
     pub(super) fn is_surveying(&self) -> bool {
         matches!(self.phase, Phase::Surveying { .. })
+    }
+
+    pub(super) fn has_survey(&self) -> bool {
+        matches!(self.phase, Phase::Surveyed { .. })
     }
 
     /// Whether a survey waits for results to be stored.
@@ -141,6 +150,20 @@ impl Grants {
         grant
     }
 
+    /// Returns claims that need no grant, because they will start no handler.
+    pub(super) fn scout(&mut self, demand: &Demand, now: Instant) -> Grant {
+        let free = self.takers.iter_mut().filter(|(index, _)| !demand.is_throttled(**index, now));
+        Grant {
+            wants: free.filter_map(|(_, taker)| taker.scout.go()).collect(),
+            ..Grant::default()
+        }
+    }
+
+    /// Notes that a claimed delivery needs a handler. Returns whether it has no grant, and so must be released.
+    pub(super) fn lacks_grant(&mut self, subscriber: usize, row: &DeliveryRow) -> bool {
+        self.takers.get_mut(&subscriber).is_some_and(|taker| taker.scout.stops_at(row))
+    }
+
     /// Returns the grant of an exchange that claims newer updates in place of these. They take over their places.
     pub(super) fn transfer<'a>(
         &mut self,
@@ -156,6 +179,9 @@ impl Grants {
                 .transfers
                 .extend(with_places.map(|(name, _)| (name, subscriber.name.to_string())));
 
+            if let Some(taker) = self.takers.get_mut(&index) {
+                taker.pass_on(row);
+            }
             if subscriber.limits.group_by.is_some() {
                 self.transferred.extend(row.line.map(|line| (line, row.group.clone())));
             }
@@ -180,12 +206,12 @@ impl Grants {
 
     /// Notes that an exchange has taken the waiting results.
     pub(super) fn begin_exchange(&mut self) {
-        self.has_unstored = false;
-        self.follows_exchange = false;
-
-        if matches!(self.phase, Phase::Wanted(_)) {
+        // Any other survey runs beside the exchange, because a busy subscriber leaves no gap between exchanges.
+        if self.needs_exchange() {
             self.phase = Phase::Idle;
         }
+
+        self.is_storing = std::mem::take(&mut self.has_unstored);
     }
 
     /// Notes the result of the exchange with this claim, which is `None` if it has failed.
@@ -197,6 +223,8 @@ impl Grants {
         now: Instant,
     ) {
         self.follows_exchange = true;
+        self.is_storing = false;
+        self.takers.values_mut().for_each(|taker| taker.scout.exchanged(claim));
 
         let plans = match std::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::Claiming(plans) => plans,
@@ -243,7 +271,7 @@ impl Grants {
             questions.push(taker.question(index, &self.setup.subscribers[index], supply, *rows));
 
             // The survey does not see the latest results.
-            if self.has_unstored {
+            if self.has_unstored || self.is_storing {
                 supply.wake();
             }
         }
@@ -355,8 +383,25 @@ impl Grants {
         }
     }
 
+    /// Notes that a claimed delivery was released before its handler could start, so its group keeps its turn.
+    pub(super) fn returned(&mut self, row: &DeliveryRow, demand: &mut Demand) {
+        if let Some(((_, taker), group)) = self.named(&row.subscriber).zip(row.group.as_ref()) {
+            taker.order.not_started(group);
+        }
+        self.not_started(row, demand);
+    }
+
+    /// Notes that a claimed delivery needs no handler.
+    pub(super) fn skipped(&mut self, subscriber: usize, row: &DeliveryRow, demand: &mut Demand) {
+        let limits = &self.setup.subscribers[subscriber].limits;
+        if let Some(taker) = self.takers.get_mut(&subscriber).filter(|_| limits.is_limited()) {
+            taker.scout.skipped(row, limits.group_by.is_some());
+        }
+        self.not_started(row, demand);
+    }
+
     /// Notes that a claim ends without a handler, so that its start can be given back.
-    pub(super) fn not_started(&mut self, row: &DeliveryRow, demand: &mut Demand) {
+    fn not_started(&mut self, row: &DeliveryRow, demand: &mut Demand) {
         let Some((index, taker)) = self.named(&row.subscriber) else { return };
 
         if taker.not_started(row) {
@@ -365,9 +410,9 @@ impl Grants {
         self.released(index, demand);
     }
 
-    /// The name of the limit that has lately kept one of the subscriber's due deliveries waiting.
+    /// The name of the limit that has lately held the subscriber back.
     pub(super) fn waits_for(&self, subscriber: usize, now: Instant) -> Option<&str> {
-        self.takers.get(&subscriber)?.waits_for(now)
+        self.takers.get(&subscriber)?.waiting.limit(now)
     }
 }
 

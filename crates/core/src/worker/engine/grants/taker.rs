@@ -9,7 +9,9 @@ use super::choice::{Choice, Situation};
 use super::grouping::Grouping;
 use super::meter::{Meter, Reason, Wait};
 use super::pages::{self, Pages};
+use super::scout::Scout;
 use super::survey::Question;
+use super::waiting::Waiting;
 use crate::store::delivery::{DeliveryRow, GroupWant, Queue, QueueFront, QueueKind, QueueScan};
 use crate::worker::engine::order::GroupOrder;
 use crate::worker::engine::supply::Supply;
@@ -21,27 +23,24 @@ const QUEUES_MAX: usize = 8;
 /// How long to pass over a group whose claim got nothing, and to wait for deliveries to get their groups.
 const PASS_OVER_FOR: Duration = Duration::from_millis(200);
 
-/// The shortest pause between the pages of a search in which no group may start.
-const PAGE_PAUSE_MIN: Duration = Duration::from_millis(5);
+/// The longest rest after a slow survey. Without one, refused subscribers would pass a free handler back and forth.
+const REST_MAX: Duration = Duration::from_millis(500);
 
 /// The most that a replica adds to its wait after another has taken a start.
 const LOSERS_PAUSE_MAX: Duration = Duration::from_millis(100);
-
-/// The subscriber is reported as waiting for its limit for this long after it last did.
-const REPORTED_FOR: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub(super) struct Taker {
     pub(super) grouping: Grouping,
     pub(super) order: GroupOrder,
+    pub(super) scout: Scout,
+    pub(super) waiting: Waiting,
     pages: Pages,
     /// By queue and group, until when to pass it over. Its due deliveries may be locked.
     set_aside: BTreeMap<(String, String), Instant>,
     latest: LatestGrant,
-    /// The limit that it last had to wait for.
-    blocked_by: Option<(String, Wait)>,
-    /// The limit that has kept a due delivery waiting, and when.
-    refused_by: Option<(String, Instant)>,
+    /// Its latest wait was for a start that would be allowed at its end.
+    expects_start: bool,
 }
 
 /// The starts that can still be given back.
@@ -52,6 +51,8 @@ struct LatestGrant {
     versions: BTreeMap<String, i64>,
     /// By group, the starts that were not used.
     unused: BTreeMap<String, u32>,
+    /// By line, the group whose start has passed to a newer update, which has another claim.
+    passed_on: BTreeMap<i64, String>,
     /// A claimed delivery has not started, so the start is worth a write of its own.
     is_urgent: bool,
 }
@@ -70,7 +71,9 @@ impl Taker {
         supply: &mut Supply,
         rows: usize,
     ) -> Question {
-        supply.begin_survey();
+        if supply.begin_survey() {
+            self.pages.hurry();
+        }
         self.latest.is_urgent = false;
         self.pages.keep_only(|queue| supply.due.contains_key(queue));
 
@@ -145,45 +148,42 @@ impl Taker {
             fronts,
             active,
             is_set_aside: &is_set_aside,
+            survey_took,
             work_order: &supply.order,
             group_order: &self.order,
         };
-        let Choice { wants, blocked_by } = situation.choose(meters);
+        let Choice { wants, still_open, blocked_by } = situation.choose(meters);
 
-        let is_held_back = self.blocked_by.is_some() || wants.is_empty();
-        if let Some((name, _)) = blocked_by.as_ref().filter(|_| is_held_back) {
-            self.refused_by = Some((name.clone(), now));
-        }
+        let has_due = fronts.iter().any(|(_, front)| front.due_at.is_some());
+        self.waiting.chosen(blocked_by.as_ref().map(|(name, _)| &**name), has_due, now);
 
         let shared = subscriber.limits.of_all().map(|(name, _)| name);
         let is_all_blocked =
             blocked_by.as_ref().is_some_and(|(name, _)| Some(name) == shared.as_ref());
         if rows > 0 && !(is_all_blocked && wants.is_empty()) {
-            self.turn_pages(fronts, &wants);
+            self.pages.turn_all(fronts, &wants, &still_open);
         }
 
-        let has_due = fronts.iter().any(|(_, front)| front.due_at.is_some());
         let has_seen_all = fronts.iter().all(|(scan, front)| pages::is_whole(scan, front));
         let wait = match &blocked_by {
             Some((name, wait)) if is_all_blocked || has_seen_all => {
                 let has_lost_race = wants.is_empty()
-                    && self.expected_start()
+                    && self.expects_start
                     && !meters[name].is_contested(subscriber.name.as_str());
                 Some(if has_lost_race { after_lost_race(*wait) } else { *wait })
             }
             _ if !wants.is_empty() || !has_due || rows == 0 => None,
             _ if has_seen_all => Some(Wait { time: PASS_OVER_FOR, reason: Reason::Place }),
-            // Other pages may have groups that can start, but the search for them must not crowd out other work.
-            _ => (self.pages.fruitless > 1).then(|| Wait {
-                time: (survey_took * 5).clamp(PAGE_PAUSE_MIN, PASS_OVER_FOR),
-                reason: Reason::LaterStart,
-            }),
+            _ => {
+                self.pages.pause(survey_took).map(|time| Wait { time, reason: Reason::LaterStart })
+            }
         };
         if let Some(Wait { time, reason }) = wait {
             let is_for_all_groups = is_all_blocked && reason != Reason::Place;
-            supply.await_grant(now + time, !is_for_all_groups);
+            let rest = if reason == Reason::NextStart { Duration::ZERO } else { survey_took * 5 };
+            supply.await_grant(now + time.max(rest.min(REST_MAX)), !is_for_all_groups);
         }
-        self.blocked_by = blocked_by;
+        self.expects_start = blocked_by.is_some_and(|(_, wait)| wait.reason == Reason::NextStart);
 
         let names = wants.iter().flat_map(|want| subscriber.limits.of_delivery(group_of(want)));
         let versions = names.filter_map(|(name, _)| {
@@ -191,22 +191,6 @@ impl Taker {
             Some((name, version))
         });
         Planned { versions: versions.collect(), wants }
-    }
-
-    fn expected_start(&self) -> bool {
-        self.blocked_by.as_ref().is_some_and(|(_, wait)| wait.reason == Reason::NextStart)
-    }
-
-    fn turn_pages(&mut self, fronts: &[(QueueScan, QueueFront)], wants: &[GroupWant]) {
-        self.pages.fruitless =
-            if wants.is_empty() { self.pages.fruitless.saturating_add(1) } else { 0 };
-
-        for (scan, front) in fronts {
-            let is_chosen = |group: &str| {
-                wants.iter().any(|want| want.queue == scan.queue && group_of(want) == group)
-            };
-            self.pages.turn(scan, front, is_chosen);
-        }
     }
 
     /// Notes what a stored grant has claimed. Returns whether some of its starts are unused.
@@ -243,29 +227,33 @@ impl Taker {
             has_unused |= unused > 0;
             self.latest.add_unused(group, unused, claimed == 0);
         }
+
+        // It has asked for more than was due, so the limit has held nothing back.
+        if has_unused {
+            self.waiting.had_room();
+        }
         has_unused
     }
 
     /// Notes that a claimed delivery has not started. Returns whether it has a start to give back.
     pub(super) fn not_started(&mut self, row: &DeliveryRow) -> bool {
-        let group = row.group.as_deref().unwrap_or_default();
-        self.order.not_started(group);
-
         if row.claim == Some(self.latest.claim) {
-            self.latest.add_unused(group, 1, true);
+            self.latest.add_unused(row.group.as_deref().unwrap_or_default(), 1, true);
+        } else if let Some(group) = row.line.and_then(|line| self.latest.passed_on.remove(&line)) {
+            self.latest.add_unused(&group, 1, true);
         }
         self.owes_start()
     }
 
-    pub(super) fn owes_start(&self) -> bool {
-        self.latest.is_urgent
+    /// Notes that a newer update takes over this delivery's start.
+    pub(super) fn pass_on(&mut self, row: &DeliveryRow) {
+        if let Some(line) = row.line.filter(|_| row.claim == Some(self.latest.claim)) {
+            self.latest.passed_on.insert(line, row.group.clone().unwrap_or_default());
+        }
     }
 
-    /// The name of the limit that has lately kept a due delivery waiting.
-    pub(super) fn waits_for(&self, now: Instant) -> Option<&str> {
-        let (name, at) = self.refused_by.as_ref()?;
-        let limit = name.split('/').next();
-        limit.filter(|_| now < *at + REPORTED_FOR)
+    pub(super) fn owes_start(&self) -> bool {
+        self.latest.is_urgent
     }
 }
 

@@ -44,7 +44,7 @@ impl Shared {
             granted += 1;
         }
         if granted == 0 {
-            meter.line_up(subscriber);
+            meter.line_up(subscriber, Duration::ZERO);
         }
 
         self.store(meter);
@@ -118,9 +118,25 @@ fn subscribers_take_turns_at_a_rate_whoever_asks_first() {
     for _ in 0..100 {
         starts[0] += shared.ask("a", 1);
         starts[1] += shared.ask("b", 1);
-        shared.pass(SECOND / 2);
+        shared.pass(shared.meter().wait("a").time);
     }
     assert!(starts[0] >= 15 && starts[0].abs_diff(starts[1]) <= 1, "{starts:?}");
+}
+
+#[test]
+fn a_subscriber_that_cannot_use_its_turn_wastes_none_of_the_rate() {
+    let mut shared = Shared::new(Limit::new("crm").rate(10, SECOND));
+    let ends_at = later(shared.now, SECOND * 10);
+
+    let mut starts = 0;
+    while shared.now < ends_at {
+        starts += shared.ask("a", 1);
+        if shared.meter().starts() == 0 {
+            shared.ask("absent", 1);
+        }
+        shared.pass(shared.meter().wait("a").time);
+    }
+    assert!(starts >= 94, "{starts}");
 }
 
 #[test]
@@ -151,7 +167,7 @@ fn a_subscriber_that_stops_asking_loses_its_turn() {
     shared.end_oldest("a");
     assert_eq!(shared.ask("a", 1), 0);
 
-    shared.pass(TURN_KEPT_FOR);
+    shared.pass(PLACE_KEPT_FOR);
     assert_eq!(shared.ask("a", 1), 1);
 }
 
@@ -166,6 +182,40 @@ fn only_the_latest_grant_can_be_given_back() {
         let mut meter = shared.meter();
         meter.give_back(version, 1);
         assert_eq!(meter.allows("a"), allows);
+    }
+}
+
+#[test]
+fn starts_that_are_given_back_keep_a_turn_for_only_one_interval() {
+    let mut shared = Shared::new(Limit::new("crm").rate(1, SECOND));
+    shared.ask("skips", 1);
+    shared.ask("works", 1);
+
+    let mut skipped = 0;
+    loop {
+        shared.pass(SECOND / 10);
+        let mut meter = shared.meter();
+        meter.give_back(meter.details.granted_in, 1);
+        if !meter.allows("skips") {
+            break shared.store(meter);
+        }
+
+        meter.take("skips");
+        shared.store(meter);
+        skipped += 1;
+        assert!(skipped <= 10);
+    }
+    assert_eq!((skipped, shared.ask("works", 1)), (10, 1));
+}
+
+#[test]
+fn only_a_busy_limit_catches_up() {
+    for (rest, starts) in [(SECOND, 3), (SECOND * 2, 1)] {
+        let mut shared = Shared::new(Limit::new("crm").rate(50, SECOND));
+        shared.ask("a", 1);
+
+        shared.pass(rest);
+        assert_eq!(shared.ask("a", 50), starts);
     }
 }
 
