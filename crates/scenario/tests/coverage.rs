@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::entries::{self, Command, Conduct, Entry, Intake, Setting};
+use crate::entries::{self, Command, Conduct, Entry, Intake, Limiting, Setting};
 use crate::world::World;
 
 /// With this many seeds, every entry must take effect.
@@ -92,8 +92,9 @@ fn assert_drawn<E: Entry>(names: impl IntoIterator<Item: AsRef<str>>) {
     assert!(!names.is_empty(), "the list has moved");
 
     for name in names.iter().map(AsRef::as_ref) {
+        let lists = [E::PUBLIC_NAMES, Intake::PUBLIC_NAMES, Limiting::PUBLIC_NAMES];
         assert!(
-            E::PUBLIC_NAMES.contains(&name) || Intake::PUBLIC_NAMES.contains(&name),
+            lists.iter().any(|list| list.contains(&name)),
             "no scenario draws `{name}`; add it to entries.rs"
         );
     }

@@ -85,6 +85,27 @@ entries! {
         SharedQueue,
     }
 
+    /// A subscriber's limits and groups, and what they meet.
+    Limiting {
+        Rate "limit",
+        Running,
+        RateAndRunning,
+        /// Several subscribers name one limit.
+        Shared,
+        /// A deploy changes a subscriber's limits or groups.
+        Changed,
+        OnSchedule,
+        OnBroker,
+        OnLatest,
+        OnMember,
+        Groups "group_by" "groupBy",
+        GroupLimit "group_limit" "groupLimit",
+        /// A message lacks the header that names its group.
+        NoHeader,
+        /// The messages of one key belong to different groups.
+        MixedKey,
+    }
+
     /// A property of a message.
     Shape {
         Keyless,

@@ -16,6 +16,7 @@ use crate::database::Database;
 use crate::entries::{Fault, Feature, Intake, Setting};
 use crate::handler::Model;
 use crate::ledger::{NEVER, Process};
+use crate::limits::{self, Limits};
 use crate::link::Link;
 use crate::scenario::Definition;
 use crate::signal::Signal;
@@ -305,6 +306,19 @@ impl Host {
                     subscriber.discard_after(self.world.discard_after(definition).unwrap())
                 }
             };
+        }
+        self.with_limits(subscriber, definition.limits)
+    }
+
+    fn with_limits(&self, mut subscriber: Subscriber, limits: Limits) -> Subscriber {
+        if let Some(bound) = limits.shared {
+            subscriber = subscriber.limit(bound.to_limit(&self.world));
+        }
+        if limits.has_groups {
+            subscriber = subscriber.group_by(limits::HEADER);
+        }
+        if let Some(bound) = limits.per_group {
+            subscriber = subscriber.group_limit(bound.to_limit(&self.world));
         }
         subscriber
     }

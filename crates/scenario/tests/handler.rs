@@ -23,6 +23,7 @@ use crate::database::is_held;
 use crate::entries::{Conduct, Effect, Extent, Fault, Feature, Setting};
 use crate::fleet::{Host, Life};
 use crate::ledger::{Call, Job, Ledger, NEVER};
+use crate::limits;
 use crate::scenario::{Definition, KEYS};
 use crate::sender::Additions;
 use crate::world::World;
@@ -163,6 +164,7 @@ impl Model {
             let claim = ledger.claims.iter().rfind(|claim| {
                 claim.seq == delivery.claim.seq && claim.token == Some(delivery.claim.token)
             });
+            let claim = claim.unwrap();
             let call = Call {
                 job,
                 topic: message.topic().to_owned(),
@@ -172,7 +174,8 @@ impl Model {
                 epoch: Continuation::parse(message.body()).ok().map(|parsed| parsed.epoch),
                 sent_at: delivery.sent_at,
                 seq: delivery.claim.seq,
-                claimed_at: claim.unwrap().at,
+                claimed_at: claim.at,
+                granted: claim.granted.clone(),
                 attempt: *attempt,
                 is_last_attempt: delivery.is_last_attempt,
                 process: *process,
@@ -189,6 +192,9 @@ impl Model {
                 is_overdue: false,
             };
             conduct = conduct.max(self.choose(&mut ledger, &call));
+            if !self.is_give_up {
+                limits::reach(&world.scenario, &mut ledger, &self.definition, &call);
+            }
             ledger.calls.push(call);
         }
 

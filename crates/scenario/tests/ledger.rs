@@ -84,6 +84,7 @@ pub(crate) struct Sent {
     pub(crate) topic: &'static str,
     pub(crate) key: Option<String>,
     pub(crate) batch: Option<String>,
+    pub(crate) tenant: Option<&'static str>,
     /// It has the header of [`FORWARDED_BATCH`].
     pub(crate) is_forwarded: bool,
     pub(crate) transaction: Span,
@@ -99,10 +100,15 @@ pub(crate) struct Batch {
 /// A delivery that the store has given to a worker.
 #[derive(Debug)]
 pub(crate) struct Claim {
+    pub(crate) job: Job,
     pub(crate) seq: i64,
+    pub(crate) line: Option<i64>,
     pub(crate) token: Option<i64>,
+    pub(crate) process: usize,
     /// When the statement began.
     pub(crate) at: Moment,
+    /// The statement in which its limits allowed its start. An update takes over that of the one it supersedes.
+    pub(crate) granted: Span,
 }
 
 /// One message's part in a call of a handler.
@@ -120,6 +126,8 @@ pub(crate) struct Call {
     pub(crate) seq: i64,
     /// When the statement that claimed it began.
     pub(crate) claimed_at: Moment,
+    /// See [`Claim::granted`].
+    pub(crate) granted: Span,
     pub(crate) attempt: u32,
     pub(crate) is_last_attempt: bool,
     pub(crate) process: usize,
@@ -218,6 +226,11 @@ impl Ledger {
 
     pub(crate) fn message(&self, id: &str) -> Option<&Sent> {
         self.places.get(id).map(|place| &self.sent[*place])
+    }
+
+    /// Ticks and continuations have none.
+    pub(crate) fn tenant(&self, id: &str) -> Option<&'static str> {
+        self.message(id)?.tenant
     }
 
     /// The aborts that have found a message with this id, and have committed.

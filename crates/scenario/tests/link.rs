@@ -88,6 +88,10 @@ impl Link {
             let granted = predecessor.map_or(&statement, |claim| &claim.granted).clone();
 
             let job = Job::new(&row.subscriber, &row.names.id);
+            if !exchange.grant.is_empty() {
+                ledger.note(format!("{job} is claimed by worker {process}"));
+            }
+
             let DeliveryRow { seq, line, claim: token, .. } = *row;
             ledger.claims.push(Claim { job, seq, line, token, process, at, granted });
         }

@@ -32,6 +32,7 @@ pub(crate) fn drafts(load: Load, rng: &mut Rng) -> Vec<Draft> {
         topic: TOPICS[0],
         key: KEYS[if has_one_key { first_key } else { place % KEYS.len() }],
         shape: None,
+        tenant: None,
         size,
     };
     sizes.into_iter().enumerate().map(draft).collect()

@@ -21,6 +21,7 @@ mod entries;
 mod fleet;
 mod handler;
 mod ledger;
+mod limits;
 mod link;
 mod load;
 mod operator;

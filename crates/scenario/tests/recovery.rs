@@ -15,7 +15,7 @@ use crate::entries::{Command, Setting};
 use crate::fleet::Fleet;
 use crate::ledger::{Act, Call, Moment};
 use crate::operator::Operation;
-use crate::scenario::{OTHER_TOPIC, RETIRED, TOPICS};
+use crate::scenario::{Definition, OTHER_TOPIC, RETIRED, TOPICS};
 use crate::view::{self, ROWS_MAX, Row};
 use crate::world::World;
 
@@ -70,10 +70,30 @@ fn deadline(world: &World, healed_at: Moment) -> Moment {
         return recent.next_back().map_or(healed_at, |call| call.span.start) + TIME_MAX;
     }
 
-    // Heavy traffic can keep one or two handlers busy for longer than the limit.
-    let worked: Duration = recent.map(|call| call.worked_until - call.span.start).sum();
+    // Heavy traffic can keep one or two handlers busy for longer than that, and so can a limit.
+    let needed: Duration = recent.map(|call| time_needed(world, call)).sum();
+    healed_at + TIME_MAX + needed
+}
+
+/// A call's share of all handlers' time, or else what its limits make it cost.
+fn time_needed(world: &World, call: &Call) -> Duration {
     let handlers = u32::try_from(world.scenario.workers * world.scenario.concurrency).unwrap();
-    healed_at + TIME_MAX + worked / handlers
+    let worked = call.worked_until - call.span.start;
+
+    let definitions = world.scenario.versions.last().unwrap();
+    let definition = definitions.iter().find(|own| own.name == call.job.subscriber);
+    let limits = definition.map(|own| own.limits).unwrap_or_default();
+
+    // Ticks never end, so they must not move the deadline. But each schedule can take a turn between two messages.
+    let takes_turns = |other: &&Definition| other.is_schedule() && other.limits.shares_with(limits);
+    let turns = 1 + u32::try_from(definitions.iter().filter(takes_turns).count()).unwrap();
+
+    let costs = limits.bounds().map(|bound| {
+        let interval = bound.spacing(world).map(|spacing| spacing.interval);
+        let place_held = bound.running.map(|places| worked / places);
+        interval.max(place_held).unwrap_or_default() * turns
+    });
+    costs.fold(worked / handlers, Duration::max)
 }
 
 async fn remaining_work(world: &World, rows: &[Row], healed_at: Moment) -> Option<String> {

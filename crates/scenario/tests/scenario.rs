@@ -11,6 +11,7 @@ use crate::entries::{
     Command, Conduct, Effect, Entry, Extent, Fault, Feature, Intake, Load, Plan, Setting, Shape,
     Victim,
 };
+use crate::limits::{self, Limits};
 use crate::load;
 
 pub(crate) const TOPICS: [&str; 2] = ["changed", "deleted"];
@@ -53,6 +54,7 @@ pub(crate) struct Definition {
     pub(crate) name: &'static str,
     pub(crate) topics: Vec<&'static str>,
     pub(crate) settings: BTreeMap<Setting, u32>,
+    pub(crate) limits: Limits,
     /// The first habit that applies decides what a call does.
     pub(crate) habits: Vec<(Conduct, Extent)>,
     pub(crate) give_up_habits: Vec<(Conduct, Extent)>,
@@ -72,6 +74,8 @@ pub(crate) struct Draft {
     pub(crate) topic: &'static str,
     pub(crate) key: &'static str,
     pub(crate) shape: Option<Shape>,
+    /// The value of the header that names its group.
+    pub(crate) tenant: Option<&'static str>,
     /// The size of the body.
     pub(crate) size: usize,
 }
@@ -136,6 +140,9 @@ impl Scenario {
         }
         if swarm.rng.bool() {
             scenario.add_aborts(&mut swarm);
+        }
+        if swarm.rng.u8(..5) < 2 {
+            limits::add(&mut scenario, &mut swarm.rng);
         }
         scenario
     }
@@ -202,6 +209,7 @@ impl Scenario {
         labels.extend(self.features.iter().map(|feature| feature.label()));
         labels.extend(self.intake.iter().map(|entry| entry.label()));
         labels.extend(self.loads.iter().map(|load| load.label()));
+        labels.extend(limits::drawn(self).into_iter().map(Entry::label));
 
         for definition in self.versions.iter().flatten() {
             labels.extend(definition.settings.keys().map(|setting| setting.label()));
@@ -288,6 +296,9 @@ impl Scenario {
 impl fmt::Display for Definition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {:?} {:?} {:?}", self.name, self.topics, self.settings, self.habits)?;
+        if self.limits != Limits::default() {
+            write!(f, ", {:?}", self.limits)?;
+        }
         if self.has(Setting::OnGiveUp) {
             write!(f, ", on give-up {:?}", self.give_up_habits)?;
         }
@@ -371,6 +382,7 @@ impl Swarm {
         let define = |(name, topics): (_, Vec<_>)| Definition {
             name,
             settings: self.options(topics.is_empty()),
+            limits: Limits::default(),
             topics,
             habits: self.habits(),
             give_up_habits: self.habits(),
@@ -487,6 +499,7 @@ impl Swarm {
                 0 => self.rng.choice(&self.shapes).copied(),
                 _ => None,
             },
+            tenant: None,
             size: [40, 0, 3_000][place % 3],
         };
         (0..count).map(draft).collect()

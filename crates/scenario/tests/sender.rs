@@ -5,12 +5,12 @@ use sendoff_core::barrier::{BATCH_HEADER, Barriers, Counting, OnDeadline, PlanBu
 use sendoff_core::consumer::StepError;
 use sendoff_core::inbox::ConsumerName;
 
-use crate::body;
 use crate::database::{Database, Write};
 use crate::entries::{Plan, Shape};
 use crate::ledger::{Batch, FORWARDED_BATCH, Job, Moment, NEVER, Sent};
 use crate::scenario::{CONTINUATION_TOPIC, Draft, KEYS, OTHER_TOPIC, TOPICS};
 use crate::world::World;
+use crate::{body, limits};
 
 pub(crate) const SOURCE: &str = "shop";
 
@@ -111,6 +111,7 @@ impl Additions {
             topic: TOPICS[0],
             key: KEYS[0],
             shape,
+            tenant: None,
             size: 40,
         });
         if plans.contains(&Plan::Grows) {
@@ -139,12 +140,13 @@ impl Additions {
         // Within a transaction, the rules take the order from the ids.
         let digits = drafts.len().to_string().len();
 
-        for (place, &Draft { topic, key, shape, size }) in drafts.iter().enumerate() {
+        for (place, &Draft { topic, key, shape, tenant, size }) in drafts.iter().enumerate() {
             let sent = Sent {
                 id: format!("{prefix}.{place:0digits$}"),
                 topic: if shape == Some(Shape::Unsubscribed) { OTHER_TOPIC } else { topic },
                 key: (shape != Some(Shape::Keyless)).then(|| key.to_owned()),
                 batch: batch.map(str::to_owned),
+                tenant,
                 is_forwarded: shape == Some(Shape::Forwarded),
                 transaction: self.began..NEVER,
                 due: (shape == Some(Shape::Delayed)).then(|| self.began + world.beats(6)),
@@ -161,6 +163,9 @@ impl Additions {
             if let Some(due) = sent.due {
                 builder = builder.due_at(world.origin + due);
             }
+            if let Some(tenant) = tenant {
+                builder = builder.header(limits::HEADER, tenant);
+            }
             if sent.is_forwarded {
                 builder = builder.header(BATCH_HEADER, FORWARDED_BATCH);
             }
@@ -169,8 +174,10 @@ impl Additions {
                 world.ledger().reach(shape);
             }
             let remark = shape.map(|shape| format!(", {shape:?}")).unwrap_or_default();
+            let owner = tenant.map(|tenant| format!(" of {tenant:.8}")).unwrap_or_default();
             let Sent { id, topic, .. } = &sent;
-            world.ledger().note(format!("send {id} to {topic} for {key}, {size} bytes{remark}"));
+            let event = format!("send {id} to {topic} for {key}{owner}, {size} bytes{remark}");
+            world.ledger().note(event);
             messages.push(builder.build().unwrap());
             self.sent.push(sent);
         }

@@ -6,6 +6,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use super::Violation;
+use super::usage::{self, Account, Usage};
 use crate::entries::{Command, Fault, Setting};
 use crate::ledger::{Act, Call, Job, Ledger, Moment, NEVER, Span, is_within};
 use crate::scenario::{Definition, Scenario};
@@ -29,6 +30,8 @@ pub(super) struct Facts<'a> {
     pub(super) jobs: BTreeMap<&'a Job, History<'a>>,
     /// The calls of each subscriber and key, in order. Give-up handlers have no order.
     pub(super) lines: BTreeMap<(&'a str, &'a str), Vec<&'a Call>>,
+    /// The calls that count against each limit, in the order of their grants.
+    pub(super) usages: BTreeMap<Account, Vec<Usage<'a>>>,
     /// The commands that were carried out, by the message or batch that they name, or else by "".
     acts_by_id: BTreeMap<&'a str, Vec<&'a Act>>,
     pub(super) violations: RefCell<Vec<Violation>>,
@@ -76,15 +79,18 @@ impl<'a> Facts<'a> {
             acts_by_id.entry(act.id.as_deref().unwrap_or_default()).or_default().push(act);
         }
 
-        Self {
+        let mut facts = Self {
             world,
             scenario: &world.scenario,
             ledger,
             jobs,
             lines,
+            usages: BTreeMap::new(),
             acts_by_id,
             violations: RefCell::default(),
-        }
+        };
+        facts.usages = usage::collect(&facts);
+        facts
     }
 
     pub(super) fn report(&self, kind: &'static str, at: Moment, subject: impl Display) {

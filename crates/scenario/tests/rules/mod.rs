@@ -1,4 +1,4 @@
-//! The seven rules. They use only the manual and the ledger, and share no code with the engine.
+//! The eight rules. They use only the manual and the ledger, and share no code with the engine.
 //!
 //! In real time, a database may be slow at any moment, and a worker may then lose its lease. So the checks that
 //! need a [calm](Facts::is_calm) period apply only in virtual time.
@@ -9,10 +9,12 @@ mod contained;
 mod details;
 mod expiry;
 mod facts;
+mod limits;
 mod newest;
 mod on_time;
 mod once;
 mod reports;
+mod usage;
 
 use self::facts::Facts;
 use crate::ledger::Moment;
@@ -39,5 +41,6 @@ pub(crate) fn check(world: &World) -> Vec<Violation> {
     details::check(&facts);
     aborts::check(&facts);
     expiry::check(&facts);
+    limits::check(&facts);
     facts.violations.into_inner()
 }

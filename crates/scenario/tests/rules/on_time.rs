@@ -7,9 +7,10 @@ use sendoff_core::schedule::Tick;
 use sendoff_core::store::PauseScope;
 
 use super::facts::{CANCELS, DELETES, Facts, REPEATS, REQUEUES, SECOND, last, overlap, until};
+use super::{limits, newest};
 use crate::entries::{Command, Conduct, Fault, Feature, Intake, Setting};
 use crate::handler::RETRY_AFTER;
-use crate::ledger::{Call, Job, Moment, Sent, Span};
+use crate::ledger::{Call, Job, Moment, Sent, Span, is_within};
 use crate::scenario::{Definition, REMOTE};
 use crate::view::{Row, View};
 
@@ -17,7 +18,9 @@ use crate::view::{Row, View};
 pub(super) const STARTS_WITHIN: Duration = Duration::from_secs(4);
 /// How long a delivery waits for an operator who has found it in flight.
 const HANDOVER: Duration = Duration::from_secs(120);
-/// The longest wait of a worker whose handlers cannot start.
+/// The first wait of a worker whose handlers cannot start, which then doubles.
+const SLOWDOWN_FIRST: Duration = Duration::from_millis(200);
+/// The longest such wait.
 const SLOWDOWN: Duration = Duration::from_secs(5);
 /// How long a message that has been through two crashes runs alone.
 const ALONE_FOR: Duration = Duration::from_secs(2);
@@ -29,10 +32,14 @@ pub(super) fn check(facts: &Facts<'_>) {
     let mut idle_since = BTreeMap::new();
     for view in &facts.ledger.views {
         let mut still_idle = BTreeMap::new();
-        for row in idle_rows(facts, view) {
+        for (row, definition) in due_rows(facts, view) {
+            if !has_free_handler(facts, definition, &row.job, view.at) {
+                continue;
+            }
+
             let since = idle_since.get(&row.job).copied().unwrap_or(view.at);
             still_idle.insert(&row.job, since);
-            if view.at > since + STARTS_WITHIN {
+            if view.at > since + STARTS_WITHIN && !limits::explains_wait(facts, &row.job, view.at) {
                 facts.report("a delivery is late", view.at, &row.job);
             }
         }
@@ -89,14 +96,11 @@ fn is_fanned_out(facts: &Facts<'_>, sent: &Sent) {
         return;
     };
 
-    // The pause of a topic or key holds messages in the outbox, and the rest of their keys.
     let span = due..view.at;
-    let is_paused = facts
-        .ledger
-        .pauses
-        .iter()
-        .any(|(scope, pause)| !matches!(scope, PauseScope::Target(_)) && overlap(pause, &span));
-    if is_paused || waits_at_broker(facts, sent, &span) || !facts.is_calm(&span) {
+    if is_paused_in_outbox(facts, sent, &span)
+        || waits_at_broker(facts, sent, &span)
+        || !facts.is_calm(&span)
+    {
         return;
     }
 
@@ -106,11 +110,31 @@ fn is_fanned_out(facts: &Facts<'_>, sent: &Sent) {
         let may_be_gone = [DELETES, CANCELS, &[Command::Quarantine]]
             .iter()
             .any(|commands| facts.acted(commands, &job, &until(view.at)))
-            || facts.ever_has(&job.subscriber, Setting::Latest);
+            || (facts.ever_has(&job.subscriber, Setting::Latest)
+                && newest::may_be_superseded(facts, &job, sent));
         if !has_arrived && !may_be_gone && facts.always_takes(&job.subscriber, sent.topic) {
             facts.report("a message stays in the outbox", view.at, job);
         }
     }
+}
+
+/// The pause of a topic or key holds a target's message in the outbox, and with it the rest of its key.
+fn is_paused_in_outbox(facts: &Facts<'_>, sent: &Sent, span: &Span) -> bool {
+    let first_subscriber = facts.scenario.versions[0][0].name;
+    let is_ahead = |other: &&Sent| {
+        sent.key.is_some()
+            && other.key == sent.key
+            && !sent.precedes(other)
+            && !facts.always_takes(first_subscriber, other.topic)
+            && other.topic != REMOTE
+    };
+    let holds = |scope: &PauseScope| {
+        let mut line = facts.ledger.sent.iter().filter(is_ahead);
+        line.any(|other| is_within(scope, &Job::new("", ""), other.topic, other.key.as_deref()))
+    };
+
+    sent.topic != REMOTE
+        && facts.ledger.pauses.iter().any(|(scope, pause)| overlap(pause, span) && holds(scope))
 }
 
 /// A queue is not read while all of its subscribers are paused, or while a backlog is full.
@@ -140,8 +164,8 @@ fn follows_slow_reader(facts: &Facts<'_>, sent: &Sent, at: Moment) -> bool {
     is_paced && reads.any(|(read_at, id)| lately.contains(read_at) && is_earlier(id))
 }
 
-/// The first delivery of each key that has no documented reason to wait.
-fn idle_rows<'a>(facts: &Facts<'_>, view: &'a View) -> Vec<&'a Row> {
+/// The first delivery of each key that needs only a free handler and room in its limits, with its subscriber's options.
+pub(super) fn due_rows<'a>(facts: &Facts<'a>, view: &'a View) -> Vec<(&'a Row, &'a Definition)> {
     if !facts.is_calm(&(view.at..view.at)) {
         return Vec::new();
     }
@@ -155,16 +179,16 @@ fn idle_rows<'a>(facts: &Facts<'_>, view: &'a View) -> Vec<&'a Row> {
         }
     }
 
-    let is_idle = |line: &Vec<&Row>| {
-        let job = &line[0].job;
-        facts.current(job.owner(), view.at).is_some_and(|definition| {
-            !line.iter().any(|row| must_wait(facts, definition, row, view.at))
-                && !is_in_window(facts, line[0], view.at)
-                && !is_slowed(facts, &job.subscriber, view.at)
-                && has_free_handler(facts, definition, job, view.at)
-        })
+    let first_if_due = |line: Vec<&'a Row>| {
+        let first = line[0];
+        let definition = facts.current(first.job.owner(), view.at)?;
+
+        let is_due = !line.iter().any(|row| must_wait(facts, definition, row, view.at))
+            && !is_in_window(facts, first, view.at)
+            && !is_paused_by_handler(facts, &first.job.subscriber, view.at);
+        is_due.then_some((first, definition))
     };
-    lines.into_values().filter(is_idle).map(|line| line[0]).collect()
+    lines.into_values().filter_map(first_if_due).collect()
 }
 
 fn holds_key(facts: &Facts<'_>, row: &Row, at: Moment) -> bool {
@@ -298,24 +322,13 @@ fn is_in_window(facts: &Facts<'_>, row: &Row, at: Moment) -> bool {
     (sent_at > recently.start && !is_hastened) || facts.acted(REPEATS, job, &recently)
 }
 
-/// Whether a handler has paused the subscriber, or could not start.
-fn is_slowed(facts: &Facts<'_>, subscriber: &str, at: Moment) -> bool {
+/// Whether a handler has paused the subscriber.
+fn is_paused_by_handler(facts: &Facts<'_>, subscriber: &str, at: Moment) -> bool {
     let is_earlier = |call: &&Call| call.span.start < at && call.job.subscriber == subscriber;
-    let calls = Vec::from_iter(facts.ledger.calls.iter().filter(is_earlier));
 
-    // The worker starts one handler after each wait, until one of them has ended.
-    let awaits_probe = |call: &Call| {
-        let is_later =
-            |next: &&&Call| next.process == call.process && next.span.start > call.span.end;
-        let first_end = calls.iter().filter(is_later).map(|next| next.span.end).min();
-        first_end.is_some_and(|end| at <= end)
-    };
-
-    calls.iter().any(|call| {
+    facts.ledger.calls.iter().filter(is_earlier).any(|call| {
         let wait = match call.conduct {
             Conduct::Throttles => facts.world.beats(RETRY_AFTER) + SECOND,
-            Conduct::Unavailable | Conduct::Stuck if awaits_probe(call) => return true,
-            Conduct::Unavailable | Conduct::Stuck => SLOWDOWN,
             // Only a stopping application abandons a call. This one goes on to claim the same deliveries again.
             Conduct::Abandons if call.kept_claim => SECOND,
             _ => return false,
@@ -324,7 +337,30 @@ fn is_slowed(facts: &Facts<'_>, subscriber: &str, at: Moment) -> bool {
     })
 }
 
-fn has_free_handler(facts: &Facts<'_>, definition: &Definition, job: &Job, at: Moment) -> bool {
+/// A worker whose handler could not start waits before each further one, until one of those has ended.
+fn is_slowed(facts: &Facts<'_>, subscriber: &str, process: usize, at: Moment) -> bool {
+    let calls = facts.ledger.calls.iter().filter(|call| {
+        call.process == process && call.span.start < at && call.job.subscriber == subscriber
+    });
+    let failures =
+        calls.clone().filter(|call| matches!(call.conduct, Conduct::Unavailable | Conduct::Stuck));
+    let Some(latest) = failures.clone().max_by_key(|call| call.span.end) else { return false };
+
+    let probes = calls.filter(|call| call.span.start > latest.span.end);
+    let has_answer = probes.clone().any(|probe| probe.span.end < at);
+    let probed_at = probes.map(|probe| probe.span.start).max().filter(|_| !has_answer);
+
+    let doublings = failures.count().min(8) - 1;
+    let wait = (SLOWDOWN_FIRST * (1 << doublings)).min(SLOWDOWN);
+    at < probed_at.unwrap_or(latest.span.end) + wait + lateness(facts, latest)
+}
+
+pub(super) fn has_free_handler(
+    facts: &Facts<'_>,
+    definition: &Definition,
+    job: &Job,
+    at: Moment,
+) -> bool {
     let places = facts.scenario.concurrency;
     let mut workers =
         facts.ledger.processes.iter().enumerate().filter(|(_, process)| process.span.contains(&at));
@@ -339,7 +375,10 @@ fn has_free_handler(facts: &Facts<'_>, definition: &Definition, job: &Job, at: M
         let runs_alone = |call: &&Call| {
             at < call.span.start + ALONE_FOR && facts.is_suspected(&call.job, at, 2, 2)
         };
-        if running.iter().any(runs_alone) || keeper.is_some_and(|keeper| keeper != process) {
+        if running.iter().any(runs_alone)
+            || keeper.is_some_and(|keeper| keeper != process)
+            || is_slowed(facts, &job.subscriber, process, at)
+        {
             return false;
         }
 
@@ -398,7 +437,7 @@ fn ticks_are_made(facts: &Facts<'_>, view: &View) {
         let mut views =
             facts.ledger.views.iter().filter(|other| overlap(&recently, &(other.at..other.at)));
         let is_busy = calls.iter().any(|call| overlap(&call.span, &recently))
-            || is_slowed(facts, name, recently.start)
+            || is_paused_by_handler(facts, name, recently.start)
             || views.any(|other| other.rows.iter().any(is_blocking));
         if !is_busy {
             facts.report("a tick is late", view.at, name);

@@ -9,6 +9,7 @@ use sendoff_core::time::Timestamp;
 use super::facts::{
     CANCELS, DELETES, EVER, Facts, REPEATS, REQUEUES, SECOND, last, overlap, until,
 };
+use super::limits;
 use crate::entries::{Command, Conduct, Feature, Setting};
 use crate::ledger::{Call, Job, Moment, NEVER};
 use crate::scenario::RETIRED;
@@ -124,6 +125,7 @@ fn state_is_true(facts: &Facts<'_>, view: &View, status: &SubscriberStatus) {
         SubscriberState::Failing | SubscriberState::KeyBlocked => {
             calls.iter().any(|call| !call.is_applied)
         }
+        SubscriberState::Limited => limits::may_be_limited(facts, name, at),
         SubscriberState::Ok => name != RETIRED,
         _ => true,
     };
@@ -132,7 +134,9 @@ fn state_is_true(facts: &Facts<'_>, view: &View, status: &SubscriberStatus) {
     }
 
     results_are_true(facts, status, &calls, at);
-    if status.state() != SubscriberState::Ok {
+
+    // A limit is no fault, so it must not hide one.
+    if !matches!(status.state(), SubscriberState::Ok | SubscriberState::Limited) {
         return;
     }
     if keeps_failing(facts, view, &calls) {
@@ -148,7 +152,8 @@ fn state_is_true(facts: &Facts<'_>, view: &View, status: &SubscriberStatus) {
     }) {
         facts.report("a hung schedule is ok", at, name);
     }
-    if calls.is_empty()
+    if status.state() == SubscriberState::Ok
+        && calls.is_empty()
         && view
             .rows
             .iter()
