@@ -23,6 +23,8 @@ pub(super) struct Situation<'a> {
     /// Whether to pass over a queue's group.
     pub(super) is_set_aside: &'a dyn Fn(&str, &str) -> bool,
     pub(super) survey_took: Duration,
+    /// It has lately waited for a limit most of the time, so it probably has more to do than it gets.
+    pub(super) has_backlog: bool,
     pub(super) work_order: &'a WorkOrder,
     pub(super) group_order: &'a GroupOrder,
 }
@@ -124,7 +126,8 @@ impl<'a> Situation<'a> {
             let Some(meter) = meters.get_mut(name) else { continue };
 
             // A group's turn would go unused while the shared limit refuses too.
-            if starts == 0 && shared_wait.is_none_or(|(shared, _)| shared == name) {
+            let has_more = starts == 0 || self.has_backlog;
+            if has_more && shared_wait.is_none_or(|(shared, _)| shared == name) {
                 meter.line_up(self.subscriber, self.survey_took);
             }
             waits.push((name, meter.wait(self.subscriber)));

@@ -149,6 +149,7 @@ impl Taker {
             active,
             is_set_aside: &is_set_aside,
             survey_took,
+            has_backlog: self.waiting.limit(now).is_some(),
             work_order: &supply.order,
             group_order: &self.order,
         };

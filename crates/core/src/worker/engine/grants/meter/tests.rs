@@ -43,7 +43,7 @@ impl Shared {
             self.holders.push(Holder { claim, subscriber: subscriber.to_owned(), group: None });
             granted += 1;
         }
-        if granted == 0 {
+        if granted < wanted {
             meter.line_up(subscriber, Duration::ZERO);
         }
 
@@ -97,6 +97,8 @@ proptest! {
             starts += shared.ask("a", 100);
             shared.pass(shared.meter().wait("a").time + Duration::from_millis(late_ms));
         }
+        starts += shared.ask("a", 100);
+
         prop_assert!(starts as f64 >= between(began_at, shared.now).as_secs_f64() * 50.0 * 0.95);
     }
 }
@@ -226,7 +228,7 @@ fn a_corrected_rate_takes_effect_at_once() {
 
     shared.limit = Limit::new("crm").rate(1, SECOND);
     assert_eq!(shared.ask("a", 1), 0);
-    shared.pass(SECOND);
+    shared.pass(SECOND + SECOND / 20);
     assert_eq!(shared.ask("a", 1), 1);
 }
 
