@@ -270,13 +270,25 @@ async fn a_stream_of_new_groups_does_not_starve_an_old_one() {
 
 #[tokio::test(start_paused = true)]
 async fn deliveries_that_need_no_handler_do_not_wait_for_turns_at_a_limit() {
+    park_beside_a_busy_sharer(None).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_small_groups_that_need_no_handler_do_not_wait_for_turns_either() {
+    park_beside_a_busy_sharer(Some("tenant")).await;
+}
+
+async fn park_beside_a_busy_sharer(group_by: Option<&str>) {
     let shop = Shop::with("").await;
     let service = Service::default();
     let crm = Limit::new("crm").running(1);
     let [sync, busy] = ["sync", "busy"].map(|name| service.subscriber(name).limit(crm.clone()));
+    let sync = group_by.into_iter().fold(sync, Subscriber::group_by);
     shop.worker(&sync).build().unwrap().register().await.unwrap();
 
-    send(&shop, "", 600, 1_000).await;
+    for tenant in 0..600 {
+        send(&shop, &tenant.to_string(), 1, 1_000).await;
+    }
     shop.run(&busy, 1).await;
     shop.memory.pause(&PauseScope::Target("sync".to_owned()), "").await.unwrap();
     run(&shop, &[&sync, &busy], sleep(SECOND * 4)).await;

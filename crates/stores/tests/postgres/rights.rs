@@ -46,6 +46,9 @@ const PUT_ITEM: &str = "INSERT INTO sendoff.item (tenant, key, value, version) V
                         ON CONFLICT (tenant, key) DO UPDATE SET value = '2'";
 const DELETE_ITEM: &str = "DELETE FROM sendoff.item";
 const ABORT: &str = "SELECT sendoff.outbox_abort('i')";
+const GRANT_LIMIT: &str = "INSERT INTO sendoff.outbox_limit VALUES (1, 0, 0, 0, 'crm', '', '')";
+const EXPIRE_LIMIT: &str = "DELETE FROM sendoff.outbox_limit WHERE changed_at < 0";
+const SET_GROUP: &str = "UPDATE sendoff.outbox_delivery SET group_name = ''";
 const LIST_MESSAGES: &str = "SELECT sendoff.outbox_list_messages(), sendoff.outbox_count_messages(), \
                                     sendoff.outbox_message_details('i')";
 const LIST_BODIES: &str = "SELECT sendoff.outbox_list_messages(with_bodies => true)";
@@ -287,6 +290,7 @@ pub(crate) const RIGHTS: &[Rights] = &[
     Rights {
         role: Role::Relay,
         may: &[
+            EXPIRE_LIMIT,
             READ,
             MARK,
             DELETE,
@@ -308,6 +312,8 @@ pub(crate) const RIGHTS: &[Rights] = &[
             "DELETE FROM sendoff.inbox_claim",
         ],
         may_not: &[
+            GRANT_LIMIT,
+            SET_GROUP,
             ABORT,
             ITEMS,
             PUT_ITEM,
@@ -329,6 +335,9 @@ pub(crate) const RIGHTS: &[Rights] = &[
     Rights {
         role: Role::Host,
         may: &[
+            GRANT_LIMIT,
+            EXPIRE_LIMIT,
+            SET_GROUP,
             ABORT,
             KEEP_RESULT,
             SEND,

@@ -1,10 +1,14 @@
 //! What workers report of a subscriber's limits and groups, and what operators see of them.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::limit::Limit;
+
+/// With starts further apart than this, the last minute has too few to tell how much of a rate is used.
+const KNOWN_SPACING_MAX: Duration = Duration::from_secs(3);
 
 /// One worker's limits for one subscriber.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,9 +93,9 @@ impl LimitStatus {
 
         let starts = limit.starts_max().and_then(|(starts_max, period)| {
             let share = self.attempts_per_s * period.as_secs_f64() / f64::from(starts_max);
-            // With less than a start a minute, the last minute says little.
-            let is_known = period.as_secs() <= u64::from(starts_max) * 60;
-            is_known.then(|| format!("{:.0}% of its rate in the last minute", share * 100.0))
+            let is_known = period / starts_max <= KNOWN_SPACING_MAX;
+            is_known
+                .then(|| format!("{:.0}% of its rate in the last minute", share.min(1.0) * 100.0))
         });
         let running = format!("{} running", self.running);
 

@@ -62,6 +62,8 @@ pub(super) async fn content(context: &Context) -> Result<Markup> {
         div.stack #health data-live role="status" {
             @if let Some(health) = Health::of_subscriber(&status) {
                 (health_banner(&health, &html! {}))
+            } @else if let Some(wait) = status.detail().filter(|_| status.state() == SubscriberState::Limited) {
+                (banner("good", &escape(&capitalised(&wait)), &html! {}, &html! {}))
             } @else if let Some(pause) = status.detail() {
                 @let link = html! { a.button href=(context.url("/pauses", &[])) { "Open pauses" } };
                 (banner("warn", &escape(&capitalised(&pause)), &html! {}, &link))
@@ -246,7 +248,6 @@ fn summary(context: &Context, one: &SubscriberStatus, details: &SubscriberDetail
         ("Deleted unread", broker.map(|broker| html! { (figure(broker.deleted_text())) })),
         ("Limit", limits.and_then(shared_limit)),
         ("Groups", limits.and_then(groups)),
-        ("Largest groups", limits.and_then(Limits::largest_text).map(|text| name(&text))),
         ("Last tick", schedule.map(|schedule| or_dash(schedule.last_at.map(time)))),
         ("Next tick", schedule.map(|schedule| time(schedule.next_at))),
         ("Overdue", schedule.map(|schedule| figure(schedule.overdue_text()))),
@@ -265,7 +266,8 @@ fn summary(context: &Context, one: &SubscriberStatus, details: &SubscriberDetail
             }
         }
         (facts)
-        @if let Some(warning) = limits.and_then(Limits::warning) { p.muted { (capitalised(&warning)) "." } }
+        @if let Some(largest) = limits.and_then(Limits::largest_text) { div.part { span.muted { "Largest groups" } (name(&largest)) } }
+        @if let Some(warning) = limits.and_then(Limits::warning) { p.part { (capitalised(&warning)) "." } }
     }
 }
 

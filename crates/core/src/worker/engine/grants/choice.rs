@@ -123,14 +123,23 @@ impl<'a> Situation<'a> {
 
         let mut waits = Vec::new();
         for &(name, starts) in refusing {
-            let Some(meter) = meters.get_mut(name) else { continue };
-
-            // A group's turn would go unused while the shared limit refuses too.
-            let has_more = starts == 0 || self.has_backlog;
-            if has_more && shared_wait.is_none_or(|(shared, _)| shared == name) {
-                meter.line_up(self.subscriber, self.survey_took);
+            let Some(wait) = meters.get(name).map(|meter| meter.wait(self.subscriber)) else {
+                continue;
+            };
+            waits.push((name, wait));
+            if starts > 0 && !self.has_backlog {
+                continue;
             }
-            waits.push((name, meter.wait(self.subscriber)));
+
+            // A group may wait for two limits. Its turn at one would go unused during a long wait for the other.
+            let (shared, shared_wait) = shared_wait.unwrap_or((name, wait));
+            for (limit, other_wait) in [(name, shared_wait), (shared, wait)] {
+                if let Some(meter) =
+                    meters.get_mut(limit).filter(|_| name == shared || !other_wait.is_long())
+                {
+                    meter.line_up(self.subscriber, self.survey_took);
+                }
+            }
         }
 
         let shortest = waits.into_iter().min_by_key(|(_, wait)| wait.time)?;

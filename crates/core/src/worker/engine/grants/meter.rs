@@ -52,6 +52,12 @@ pub(super) struct Wait {
     pub(super) reason: Reason,
 }
 
+impl Wait {
+    pub(super) fn is_long(self) -> bool {
+        self.time >= LOOK_MAX
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reason {
     /// The next start is allowed once the time has passed.

@@ -224,7 +224,9 @@ impl Grants {
     ) {
         self.follows_exchange = true;
         self.is_storing = false;
-        self.takers.values_mut().for_each(|taker| taker.scout.exchanged(claim));
+
+        let rows = claims.map_or(&[][..], |claims| &claims.rows);
+        self.takers.values_mut().for_each(|taker| taker.scout.exchanged(claim, rows));
 
         let plans = match std::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::Claiming(plans) => plans,
@@ -404,6 +406,7 @@ impl Grants {
     fn not_started(&mut self, row: &DeliveryRow, demand: &mut Demand) {
         let Some((index, taker)) = self.named(&row.subscriber) else { return };
 
+        taker.waiting.had_room();
         if taker.not_started(row) {
             demand.supply(index).end_wait_for_grant();
         }

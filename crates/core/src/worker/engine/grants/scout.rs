@@ -2,6 +2,8 @@
 //!
 //! One grant for each would take hours. So after such a delivery, the worker claims the next ones without a grant,
 //! twice as many each time. It stops at the first that needs a handler, and releases those unstarted.
+//!
+//! It begins in the same group, because other groups' work would stop it. Once that group is empty, it takes any group.
 
 use crate::store::delivery::{DeliveryRow, GroupWant};
 use crate::worker::engine::supply::AHEAD_ROWS_MAX;
@@ -9,22 +11,26 @@ use crate::worker::engine::supply::AHEAD_ROWS_MAX;
 #[derive(Default)]
 pub(super) struct Scout {
     next: Option<GroupWant>,
-    /// The next exchange to end is one that scouts.
-    is_out: bool,
+    /// What the next exchange to end claims without a grant.
+    out: Option<GroupWant>,
     /// The latest claim without a grant.
     claim: Option<i64>,
+    /// That claim was for any group.
+    is_wide: bool,
     has_met_work: bool,
 }
 
 impl Scout {
     pub(super) fn skipped(&mut self, row: &DeliveryRow, is_grouped: bool) {
-        if self.has_met_work && row.claim == self.claim {
+        let is_scouted = row.claim == self.claim;
+        if is_scouted && self.has_met_work {
             return;
         }
 
+        let stays_in_group = is_grouped && !(is_scouted && self.is_wide);
         let next = self.next.get_or_insert_with(|| GroupWant {
             queue: row.queue.clone(),
-            group: row.group.clone().filter(|_| is_grouped),
+            group: row.group.clone().filter(|_| stays_in_group),
             from: row.run_at,
             rows_max: 0,
         });
@@ -33,13 +39,18 @@ impl Scout {
 
     /// Returns what to claim without a grant, if anything.
     pub(super) fn go(&mut self) -> Option<GroupWant> {
-        self.next.take().inspect(|_| self.is_out = true)
+        self.next.take().inspect(|want| self.out = Some(want.clone()))
     }
 
-    pub(super) fn exchanged(&mut self, claim: i64) {
-        if std::mem::take(&mut self.is_out) {
-            self.claim = Some(claim);
-            self.has_met_work = false;
+    pub(super) fn exchanged(&mut self, claim: i64, rows: &[DeliveryRow]) {
+        let Some(want) = self.out.take() else { return };
+        self.claim = Some(claim);
+        self.is_wide = want.group.is_none();
+        self.has_met_work = false;
+
+        let claimed = rows.iter().filter(|row| row.queue == want.queue).count();
+        if !self.is_wide && claimed < want.rows_max {
+            self.next = Some(GroupWant { group: None, ..want });
         }
     }
 

@@ -156,8 +156,6 @@ impl Taker {
         let Choice { wants, still_open, blocked_by } = situation.choose(meters);
 
         let has_due = fronts.iter().any(|(_, front)| front.due_at.is_some());
-        self.waiting.chosen(blocked_by.as_ref().map(|(name, _)| &**name), has_due, now);
-
         let shared = subscriber.limits.of_all().map(|(name, _)| name);
         let is_all_blocked =
             blocked_by.as_ref().is_some_and(|(name, _)| Some(name) == shared.as_ref());
@@ -179,11 +177,19 @@ impl Taker {
                 self.pages.pause(survey_took).map(|time| Wait { time, reason: Reason::LaterStart })
             }
         };
+
+        let mut pause = Duration::ZERO;
         if let Some(Wait { time, reason }) = wait {
             let is_for_all_groups = is_all_blocked && reason != Reason::Place;
             let rest = if reason == Reason::NextStart { Duration::ZERO } else { survey_took * 5 };
-            supply.await_grant(now + time.max(rest.min(REST_MAX)), !is_for_all_groups);
+            pause = time.max(rest.min(REST_MAX));
+            supply.await_grant(now + pause, !is_for_all_groups);
         }
+
+        // An exchange, a survey and perhaps a stored result come before the next choice.
+        let until_next_choice = pause + survey_took * 3;
+        let refusal = blocked_by.as_ref().map(|(name, _)| (&**name, until_next_choice));
+        self.waiting.chosen(refusal, has_due, now);
         self.expects_start = blocked_by.is_some_and(|(_, wait)| wait.reason == Reason::NextStart);
 
         let names = wants.iter().flat_map(|want| subscriber.limits.of_delivery(group_of(want)));

@@ -9,33 +9,39 @@ use tokio::time::Instant;
 /// How quickly the past is forgotten.
 const MEMORY: Duration = Duration::from_secs(3);
 
-/// A subscriber with a free handler looks at its limit again within this time.
-const WAIT_MAX: Duration = Duration::from_millis(1_500);
+/// How long after its wait a subscriber with a free handler has made its next choice, not counting the store's time.
+const NEXT_CHOICE_WITHIN: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 pub(super) struct Waiting {
     /// A moving average, from 0 to 1, of how much of the time a limit has left a handler idle beside due work.
     share: f64,
-    /// The time of the latest choice, and whether a limit cut it short.
-    latest: Option<(Instant, bool)>,
-    /// The name of the last limit that did so.
+    /// The time of the latest choice, and the most of the time after it that a limit accounts for.
+    latest: Option<(Instant, Duration)>,
+    /// The name of the last limit that has cut a choice short.
     limit: String,
 }
 
 impl Waiting {
-    /// Notes a choice, with the stored name of the limit that has cut it short.
-    pub(super) fn chosen(&mut self, blocked_by: Option<&str>, had_work: bool, now: Instant) {
+    /// Notes a choice, with the stored name of the limit that has cut it short and the time until the next choice.
+    pub(super) fn chosen(
+        &mut self,
+        blocked_by: Option<(&str, Duration)>,
+        had_work: bool,
+        now: Instant,
+    ) {
+        let imposed = blocked_by.map_or(Duration::ZERO, |(_, wait)| wait + NEXT_CHOICE_WITHIN);
         self.share = self.share_at(now, had_work);
-        self.latest = Some((now, blocked_by.is_some()));
+        self.latest = Some((now, imposed));
 
-        if let Some(limit) = blocked_by.and_then(|name| name.split('/').next()) {
+        if let Some(limit) = blocked_by.and_then(|(name, _)| name.split('/').next()) {
             limit.clone_into(&mut self.limit);
         }
     }
 
-    /// Notes that the latest choice got more starts than there were due deliveries.
+    /// Notes that the latest choice got more starts than it could use.
     pub(super) fn had_room(&mut self) {
-        self.latest = self.latest.map(|(chosen_at, _)| (chosen_at, false));
+        self.latest = self.latest.map(|(chosen_at, _)| (chosen_at, Duration::ZERO));
     }
 
     /// The name of the limit for which the subscriber has lately waited most of the time.
@@ -44,9 +50,9 @@ impl Waiting {
     }
 
     fn share_at(&self, now: Instant, had_work: bool) -> f64 {
-        let Some((chosen_at, was_blocked)) = self.latest else { return 0.0 };
+        let Some((chosen_at, imposed)) = self.latest else { return 0.0 };
         let passed = now - chosen_at;
-        let waited = if was_blocked && had_work { passed.min(WAIT_MAX) } else { Duration::ZERO };
+        let waited = if had_work { passed.min(imposed) } else { Duration::ZERO };
 
         let kept = |time: Duration| (-time.div_duration_f64(MEMORY)).exp();
         (1.0 - (1.0 - self.share) * kept(waited)) * kept(passed - waited)
