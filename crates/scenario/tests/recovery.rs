@@ -11,7 +11,7 @@ use sendoff_core::store::{MessageFilter, MessageStatus, QUARANTINED_BY_OPERATOR}
 use tokio::time::sleep;
 
 use crate::details;
-use crate::entries::{Command, Setting};
+use crate::entries::{Command, Feature, Setting};
 use crate::fleet::Fleet;
 use crate::ledger::{Act, Call, Moment};
 use crate::operator::Operation;
@@ -21,6 +21,9 @@ use crate::world::World;
 
 /// Longer than any wait that the operator cannot end, even on a busy machine.
 const TIME_MAX: Duration = Duration::from_secs(150);
+
+/// On a slow link, how long a place is idle between two handlers: a result is stored, the limit read, and a claim made.
+const PLACE_CHANGES_HANDS_IN: Duration = Duration::from_millis(150);
 
 pub(crate) async fn run(world: &World, mut fleet: Fleet) {
     let healed_at = world.ledger().note("the handlers are fixed".to_owned());
@@ -88,9 +91,12 @@ fn time_needed(world: &World, call: &Call) -> Duration {
     let takes_turns = |other: &&Definition| other.is_schedule() && other.limits.shares_with(limits);
     let turns = 1 + u32::try_from(definitions.iter().filter(takes_turns).count()).unwrap();
 
+    let is_slow = world.scenario.has(Feature::SlowLink);
+    let occupied = worked + if is_slow { PLACE_CHANGES_HANDS_IN } else { Duration::ZERO };
+
     let costs = limits.bounds().map(|bound| {
         let interval = bound.spacing(world).map(|spacing| spacing.interval);
-        let place_held = bound.running.map(|places| worked / places);
+        let place_held = bound.running.map(|places| occupied / places);
         interval.max(place_held).unwrap_or_default() * turns
     });
     costs.fold(worked / handlers, Duration::max)

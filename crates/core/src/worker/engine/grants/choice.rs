@@ -132,11 +132,10 @@ impl<'a> Situation<'a> {
             }
 
             // A group may wait for two limits. Its turn at one would go unused during a long wait for the other.
-            let (shared, shared_wait) = shared_wait.unwrap_or((name, wait));
-            for (limit, other_wait) in [(name, shared_wait), (shared, wait)] {
-                if let Some(meter) =
-                    meters.get_mut(limit).filter(|_| name == shared || !other_wait.is_long())
-                {
+            let shared = shared_wait.map_or(name, |(shared, _)| shared);
+            for (limit, other) in [(name, shared), (shared, name)] {
+                let is_in_vain = meters[other].outlasts(&meters[limit]);
+                if let Some(meter) = meters.get_mut(limit).filter(|_| !is_in_vain) {
                     meter.line_up(self.subscriber, self.survey_took);
                 }
             }

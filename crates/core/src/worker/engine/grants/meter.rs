@@ -52,12 +52,6 @@ pub(super) struct Wait {
     pub(super) reason: Reason,
 }
 
-impl Wait {
-    pub(super) fn is_long(self) -> bool {
-        self.time >= LOOK_MAX
-    }
-}
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reason {
     /// The next start is allowed once the time has passed.
@@ -81,8 +75,8 @@ pub(super) struct Meter {
     running: BTreeMap<String, usize>,
     /// By subscriber, the starts that it has just taken.
     taken: BTreeMap<String, u32>,
-    /// The next start has gone unused for so long that keeping it for a waiting subscriber would waste it.
-    is_start_overdue: bool,
+    /// Until when the next start is kept for a waiting subscriber. Keeping it longer would waste it.
+    start_kept_until: Timestamp,
     has_refund: bool,
     is_changed: bool,
 }
@@ -125,10 +119,24 @@ impl Meter {
             tickets,
             running,
             taken: BTreeMap::new(),
-            is_start_overdue: rate.is_some_and(|rate| between(stored.next_at, now) >= rate.slack()),
+            start_kept_until: rate
+                .map_or(Timestamp::MAX, |rate| later(stored.next_at, rate.slack())),
             has_refund: false,
             is_changed: false,
         }
+    }
+
+    /// Gives a waiting subscriber the time that it needs to use its turn on a slow database.
+    pub(super) fn allow_for(&mut self, survey_took: Duration) {
+        self.start_kept_until = later(self.start_kept_until, survey_took * 3);
+    }
+
+    /// Whether its next start is far away, and later than a turn at the end of the other limit's waiting list.
+    pub(super) fn outlasts(&self, other: &Self) -> bool {
+        let turns = u32::try_from(other.details.waiting.len()).unwrap_or(u32::MAX);
+        let round = other.rate.map_or(Duration::ZERO, |rate| rate.interval().saturating_mul(turns));
+
+        between(self.now, self.next_at) >= LOOK_MAX && self.next_at > later(other.next_at, round)
     }
 
     /// The version that [`Self::change`] stores.
@@ -159,13 +167,13 @@ impl Meter {
     /// Whether this subscriber may start a handler.
     pub(super) fn allows(&self, subscriber: &str) -> bool {
         let ahead = self.ahead_of(subscriber);
-        let kept_starts = if self.is_start_overdue { 0 } else { ahead };
+        let kept_starts = if self.now < self.start_kept_until { ahead } else { 0 };
 
         self.starts() > kept_starts && self.places() > ahead
     }
 
     /// How many waiting subscribers go first. While places are scarce, those with fewer running handlers do.
-    fn ahead_of(&self, subscriber: &str) -> usize {
+    pub(super) fn ahead_of(&self, subscriber: &str) -> usize {
         if self.has_turn_left(subscriber) {
             return 0;
         }
@@ -194,7 +202,7 @@ impl Meter {
         if let Some(rate) = self.rate {
             let due_at = self.next_at.max(earlier(self.now, rate.slack()));
             self.next_at = later(due_at, rate.interval());
-            self.is_start_overdue = false;
+            self.start_kept_until = Timestamp::MAX;
 
             if self.taken.is_empty() && !self.has_turn_left(subscriber) {
                 self.details.turn_ends_at = later(self.now, rate.interval()).as_microsecond();

@@ -112,7 +112,17 @@ impl Grants {
                     taker.give_back(&self.setup.subscribers[*index], &mut meters);
                 }
 
-                for (&index, fronts) in &fronts {
+                meters.values_mut().for_each(|meter| meter.allow_for(took));
+
+                // A start that is no longer kept goes to whoever asks first.
+                let mut in_turn = Vec::from_iter(&fronts);
+                in_turn.sort_by_cached_key(|(index, _)| {
+                    let subscriber = &self.setup.subscribers[**index];
+                    let (name, _) = subscriber.limits.of_all()?;
+                    Some(meters.get(&name)?.ahead_of(subscriber.name.as_str()))
+                });
+
+                for (&index, fronts) in in_turn {
                     let Some(taker) = self.takers.get_mut(&index) else { continue };
                     let rows = room.get(&index).copied().unwrap_or(0);
                     let active = active_groups(index, slots, buffer);

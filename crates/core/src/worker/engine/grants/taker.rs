@@ -186,8 +186,8 @@ impl Taker {
             supply.await_grant(now + pause, !is_for_all_groups);
         }
 
-        // An exchange, a survey and perhaps a stored result come before the next choice.
-        let until_next_choice = pause + survey_took * 3;
+        // Several surveys and exchanges may come before the next choice, since other subscribers have theirs too.
+        let until_next_choice = pause + survey_took * 10;
         let refusal = blocked_by.as_ref().map(|(name, _)| (&**name, until_next_choice));
         self.waiting.chosen(refusal, has_due, now);
         self.expects_start = blocked_by.is_some_and(|(_, wait)| wait.reason == Reason::NextStart);

@@ -16,6 +16,8 @@ const NEXT_CHOICE_WITHIN: Duration = Duration::from_millis(50);
 pub(super) struct Waiting {
     /// A moving average, from 0 to 1, of how much of the time a limit has left a handler idle beside due work.
     share: f64,
+    /// The share was high enough at the latest choice.
+    was_limited: bool,
     /// The time of the latest choice, and the most of the time after it that a limit accounts for.
     latest: Option<(Instant, Duration)>,
     /// The name of the last limit that has cut a choice short.
@@ -33,6 +35,7 @@ impl Waiting {
         let imposed = blocked_by.map_or(Duration::ZERO, |(_, wait)| wait + NEXT_CHOICE_WITHIN);
         self.share = self.share_at(now, had_work);
         self.latest = Some((now, imposed));
+        self.was_limited = self.limit(now).is_some();
 
         if let Some(limit) = blocked_by.and_then(|(name, _)| name.split('/').next()) {
             limit.clone_into(&mut self.limit);
@@ -46,7 +49,9 @@ impl Waiting {
 
     /// The name of the limit for which the subscriber has lately waited most of the time.
     pub(super) fn limit(&self, now: Instant) -> Option<&str> {
-        (self.share_at(now, true) > 0.5).then_some(&self.limit)
+        // With one threshold, the state would flicker whenever the idle handler moves to another worker.
+        let share_min = if self.was_limited { 0.35 } else { 0.5 };
+        (self.share_at(now, true) > share_min).then_some(&self.limit)
     }
 
     fn share_at(&self, now: Instant, had_work: bool) -> f64 {
