@@ -8,7 +8,7 @@ import pytest
 from processes import running
 
 PROGRAM = """
-import contextlib, ctypes, datetime, os, signal, sys, threading, traceback
+import contextlib, ctypes, datetime, os, signal, sys, threading, time, traceback
 import conftest, sendoff
 from sendoff._drivers import database, run
 
@@ -21,7 +21,16 @@ def session(connect):
     with connect() as connection:
         return run(run(database(connection)).query("SELECT pg_backend_pid()"))[0][0]
 
+# A thread that waits for the interpreter's lock at the fork leaves a waiter in the child, on which CPython deadlocks.
+def let_other_threads_settle():
+    while True:
+        before = time.process_time() - time.thread_time()
+        time.sleep(0.25)
+        if time.process_time() - time.thread_time() - before < 0.0001:
+            return
+
 def in_child(function):
+    let_other_threads_settle()
     if child := libc.fork():
         assert os.waitpid(child, 0)[1] == 0
         return
