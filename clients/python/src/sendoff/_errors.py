@@ -45,7 +45,11 @@ class InvalidDelivery(SendoffError):
 
 
 class Reject(SendoffError):
-    """Raise this in a handler to roll back and have the message quarantined instead of retried."""
+    """Raise this in a handler to roll back and have the message quarantined instead of retried.
+
+    To wrap `Reject` or `RetryAfter`, use `raise ... from` or an exception group. A group that also has an ordinary
+    error is an ordinary failure. If a group has both `Reject` and `RetryAfter`, the message is retried.
+    """
 
     code = "rejected"
     _is_undecodable = False

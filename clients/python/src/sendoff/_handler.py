@@ -39,6 +39,14 @@ def handler(consumer: str, connect: Callable[[], Any], *, secrets: Secrets | Non
     For each delivery it runs `with connect() as connection`, admits the message, calls `apply` unless the message is a
     duplicate, and commits. An exception rolls back. `Reject` then gives 422, `RetryAfter` 425 or 429, and any other
     propagates. A commit in `apply` only sets a savepoint.
+
+    `connect` may be a `sessionmaker`, psycopg's `pool.connection`, asyncpg's `pool.acquire` or a function that opens a
+    connection. `secrets` defaults to the variable `SENDOFF_WEBHOOK_SECRETS`, and is required.
+
+    The status has an attribute `headers`. Send those too if the handler raises `RetryAfter`, or the sender chooses the
+    delay. Django's view does so.
+
+    To manage the transaction yourself, call `verify` and `admit`.
     """
 
     def wrap(apply: Apply) -> Handler:

@@ -59,6 +59,17 @@ class Message:
         """Parses the body, optionally into a dataclass or Pydantic model. A tombstone is JSON's null.
 
         Raises `Reject` if it is not JSON or does not match, since a retry would not help.
+
+        Such a message is tried again after a deploy. The error has the field's name, but not its value.
+
+        A dataclass ignores unknown fields, and needs every field that has no default. Its fields, or the argument
+        itself, can have these types:
+
+        - `str`, `int`, `float`, `bool`, `None`, `Any`, `UUID`, `Decimal`, `datetime`, `date`, `time`, an enum, a
+          `Literal` or a `NewType`.
+        - A dataclass or model, or a union, `list`, `tuple`, `Sequence`, `dict` or `Mapping` of these types.
+
+        Of a union's dataclasses, the one that fits most of the fields is used. Any other type raises `InvalidInput`.
         """
         if self.is_tombstone:
             return decode(kind, None, "a tombstone's null")

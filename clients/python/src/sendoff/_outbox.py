@@ -43,6 +43,17 @@ async def send(
     """Adds a message to the connection's transaction and returns its id.
 
     Once that commits, the message is delivered at least once, in order among those with the same `key`.
+
+    - `key` is the ordering key: a `str`, `int` or `UUID`.
+    - `json` is a value, sent as `application/json`. Dates, times, `UUID` and `Decimal` become strings. Dataclasses and
+      Pydantic 2 models become objects, and enums their values. A model is sent under its aliases, without computed
+      fields. A `SecretStr` is refused unless it has a serializer, because it would arrive masked.
+    - `body` is `bytes` or `str`, instead of `json`.
+    - `headers` is a mapping of strings. The active OpenTelemetry span is added as `traceparent` unless there is one.
+    - `id` and `source` are unique together. The id defaults to a UUIDv7; repeating one raises the driver's integrity
+      error.
+    - `due_at` or `delay` sets the earliest publish time: a `datetime` with a time zone, or a `timedelta` from now by
+      the application's clock.
     """
     refuse_positional_payload(misplaced)
     due_at = _values.due_time(due_at, delay)

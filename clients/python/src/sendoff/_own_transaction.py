@@ -36,6 +36,18 @@ def send_in_own_transaction(pool: Any, /, topic: str, *misplaced: Never, **optio
     """Begins a transaction, sends a message and commits. Returns the message's id.
 
     `pool` is what a `Worker` takes, or Django's connection. The message does not roll back with your other writes.
+
+    If you have a transaction open, the result depends on `pool`:
+
+    - With a pool, an engine, a `sessionmaker` or a function that opens a connection, the call uses another connection.
+    - With a scoped session, such as Flask's `db.session`, the call uses another session.
+    - With Django's `connection`, the call raises `InvalidInput`, also under `ATOMIC_REQUESTS`. As with
+      `atomic(durable=True)`, a `TestCase`'s own transaction does not count.
+    - With a function or pool that returns your own connection, such as SQLAlchemy's `StaticPool`, the call raises
+      `InvalidInput`.
+
+    If you hold the pool's last connection or SQLite's write lock, the call fails at the pool's or driver's timeout. In
+    `sendoff.aio`, it also fails after 30 s, with the code `busy`.
     """
     refuse_positional_payload(misplaced)
     return run(_send(pool, topic, options, is_async=False))

@@ -29,7 +29,11 @@ def configure(
     body_bytes_max: int | None = None,
     json_encoder: JsonEncoder | None = None,
 ) -> None:
-    """Sets the default source of messages, the PostgreSQL schema, the size limit of bodies or the encoder of `json`."""
+    """Sets the default source of messages, the PostgreSQL schema, the size limit of bodies or the encoder of `json`.
+
+    The defaults are `source="app"`, `schema="sendoff"` and `body_bytes_max=16777216`. The changes apply to the whole
+    process. `json_encoder` is a function that returns `str` or `bytes`, such as `orjson.dumps`.
+    """
     if source is not None:
         settings.source = _values.name("source", source)
     if schema is not None:

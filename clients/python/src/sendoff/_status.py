@@ -32,7 +32,11 @@ class MessageStatus:
 
 
 async def message_status(connection: Any, /, id: Identifier, *, source: str | None = None) -> MessageStatus:
-    """Returns a message's status. Its state is `unknown` if there is no record of the message, or no longer."""
+    """Returns a message's status. Its state is `unknown` if there is no record of the message, or no longer.
+
+    A status is a dataclass, so `dataclasses.asdict(status)` gives the body of a JSON response. An id that no message
+    could have gives the state `unknown`.
+    """
     source = settings.source if source is None else _values.name("source", source)
     db = await database(connection)
 

@@ -23,7 +23,17 @@ from .turns import Turns
 
 
 class Worker(BaseWorker):
-    """Runs subscribers as tasks of the event loop that starts it, with the relay as a child process."""
+    """Runs subscribers as tasks of the event loop that starts it, with the relay as a child process.
+
+    Await `start`, `stop`, `run`, `drain` and `run_tick`, or use `async with worker:`. The rest is as for
+    `sendoff.Worker`.
+
+    Each attempt has a new task instead of a new thread. With an asynchronous connection, a plain `def` handler that
+    drops a coroutine fails.
+
+    At a timeout, the task is cancelled, and the worker ends the database session. When its message is aborted, the task
+    is not cancelled, so check the event `context.cancelled` between steps.
+    """
 
     _stopped: asyncio.Event | None = None
 

@@ -31,7 +31,151 @@ _THREAD_END_SECONDS_MAX = 10
 
 
 class Worker(BaseWorker):
-    """Runs subscribers on threads of this process, with the relay as its child."""
+    """Runs subscribers on threads of this process, with the relay as its child.
+
+    The first argument is a pool, a SQLAlchemy engine, a `sessionmaker` or, with `store`, a function that opens a
+    connection. `store` also takes SQLAlchemy's URLs, including those for SQLite.
+
+    ## Handlers
+
+    Call `subscribe(name, topics, handler, ...)` before `start()`. Without `handler`, it is a decorator. `topics` is a
+    pattern or a list of them. `start()` raises for a bad configuration. `with worker:` starts and stops the worker, and
+    `run()` keeps it running until SIGINT or SIGTERM. Use `is_ready` in a readiness check.
+
+    `schedule(name, handler, cron=..., zone=...)` adds a schedule, and is a decorator in the same way. `zone` takes a
+    name or a `ZoneInfo`. The handler and `on_give_up` get a `Tick` instead of the message. The tick's id is
+    `context.message.id`.
+
+    A handler with a third parameter gets a `Context`, which `Context.current()` returns too. The third parameter must
+    have no default, and decorators must use `functools.wraps`. Under a decorator, name the parameter `context` or
+    annotate it as `Context`. Otherwise the worker first assumes that the decorator supplies the argument, and the
+    decorator sees one `TypeError`.
+
+    Each attempt starts with empty context variables, a new SQLAlchemy session and a new thread. With
+    `batch_max`, the messages of one transaction share the thread and the session. They also share Flask's `g`, unless
+    the worker has a hook. The session's objects expire between those messages. The worker calls `before_commit`
+    listeners and flushes the session inside `around`.
+
+    With `transaction=False`, a handler gets the worker's first argument, or Django's connection or Flask's session.
+    Those two keep a connection from their first query on, so `close()` them before a slow call.
+
+    ## Timeouts
+
+    A thread cannot be stopped, but can watch the event `context.cancelled`, which is set at a timeout and when the
+    message is aborted. At a timeout, the worker ends the database session, so later writes fail. With sqlite3, that
+    needs `check_same_thread=False`; otherwise the database stays locked until the handler returns.
+
+    In a transaction, a thread that hangs keeps its place in any pool but psycopg's, so give network calls timeouts of
+    their own. One message can leave at most two threads hanging; its further attempts fail at once. A subscriber gets
+    no new messages while more than 8 of its threads hang. That limit is lower if the pool has fewer connections to
+    spare. The subscriber then shows as `stuck`. Other subscribers go on while the pool has connections.
+
+    ## Threads
+
+    Each attempt has a new thread, so `threading.local` values start empty. After the attempt:
+
+    - Django's connections move to the next thread, and last until `CONN_MAX_AGE`.
+    - A connection of SQLAlchemy's `SingletonThreadPool` moves to the next thread.
+    - The worker calls `remove()` on a `scoped_session`.
+    - A connection or client in your own `threading.local` is dropped. Use a pool to avoid connecting for each message.
+
+    Create such engines and scoped sessions before the worker starts, because it looks for them only then.
+
+    With sqlite3's default `check_same_thread=True`, a connection cannot move. If the worker's pool or a
+    `SingletonThreadPool` keeps such a connection, the worker reuses the thread, and `threading.local` values reach the
+    next message. Pass `check_same_thread=False` to avoid that.
+
+    ## Isolation
+
+    The option `isolation` overrides the level of your pool, engine or `DATABASES`.
+
+    A handler has a real transaction even if its SQLAlchemy engine is in `AUTOCOMMIT` mode. The connection returns to
+    that mode afterwards. A database refuses to change the level after a transaction's first query. If a SQLAlchemy
+    listener runs a query at each begin, set the engine's `isolation_level` instead.
+
+    ## Hooks
+
+    `around(context)` and `around_transaction(context)` each return a context manager. In Django and Flask, both hooks
+    share the handler's connection.
+
+    - As in middleware, undo a `SET` when the hook ends, if connections are persistent or pooled. The worker itself
+      restores Flask's `g` and the tenant of django-tenants after each message.
+    - A call may close or lose that connection. The worker then repeats the hooks' settings on the next one: each `SET`,
+      `RESET`, `USE`, `PRAGMA`, `set_config` and `SELECT` without `FROM`. In Flask, it does so in each new transaction,
+      so `SET LOCAL` lasts for the whole call. If Flask's session loses its connection in a transaction, the call is
+      repeated.
+    - With Django's pool, do not close a connection that has a hook's `SET`. As in a request, the pool would pass that
+      setting on.
+    - Outside Flask, a scoped session gets no settings again. Make them in its `after_begin` listener, or keep the
+      session open.
+    - A query on a SQLAlchemy session begins its transaction. If `around_transaction` queries, set the engine's
+      `isolation_level` instead of the option `isolation`.
+
+    ## Logs
+
+    The logger `sendoff` reports handlers' failures. If that logger or the root logger has a log handler when the worker
+    starts, it also gets the relay's log. Each of the relay's records has its fields in the attribute `sendoff`. Without
+    a log handler, the relay writes to standard error.
+
+    ## The relay's connection
+
+    Without `store`, the relay connects as the pool does. That includes sockets, lists of PostgreSQL hosts and MySQL
+    option files. The worker reads the pool's login again when the relay cannot connect, and when it restarts the relay.
+    To do so, it calls:
+
+    - SQLAlchemy's `do_connect` listeners, with `None` as the connection record. If a listener returns a connection, or
+      the engine has a `creator`, pass `store`.
+    - psycopg's `conninfo` and `kwargs`, if they are functions.
+    - asyncpg's `password`, if it is a function.
+    - The Django backend's `get_connection_params()`.
+
+    The relay checks the server's certificate if the driver does. So `ssl_ca` without `ssl_verify_cert` checks nothing,
+    as in PyMySQL and MySQL Connector. On MySQL, the relay is stricter than the driver in two cases:
+
+    - If the settings ask for TLS, the relay refuses a server without TLS. Some drivers silently connect to it.
+    - If the settings rely on the system's root certificates, the relay also checks the host's name.
+
+    A URL cannot express an `SSLContext` that verifies certificates, so `start` asks for `store`. Of any other
+    `SSLContext`, the relay takes only `minimum_version`. Pass `store` if it has a client certificate. The relay
+    connects without the following settings, and the worker warns of each by name:
+
+    - Django on PostgreSQL: `gssencmode=require`, `sslcertmode=require`, `requirepeer`, and a `min_protocol_version`
+      above 3.0.
+    - MySQL: `ssl_key_password` with its key and certificate, and TLS options on a socket.
+    - MySQL Connector's list `tls_ciphersuites`.
+
+    ## Exits and reloaders
+
+    The worker stops itself at these times, and waits up to 25 s for running handlers:
+
+    - Python exits, as under gunicorn and uWSGI. Handlers can still use thread pools, unless one of your non-daemon
+      threads outlives the main thread.
+    - uvicorn has shut down after SIGTERM.
+    - The process becomes the parent of Werkzeug's, Django's or uvicorn's reloader. Only the child, which has the
+      current code, then handles messages.
+
+    For the last two, `start` wraps one function of the server or reloader, so its package must be imported by then.
+    `start` installs no handler for SIGTERM. If nothing handles that signal, it ends the process at once, and the
+    running messages are delivered again.
+
+    ## Signals
+
+    Any thread can take a signal, but Python runs its handler only on the main thread. So a running worker wakes the
+    main thread after each signal. For that it handles `SIGURG` and calls `signal.set_wakeup_fd`, unless your
+    application or its event loop already does. `signal.pause()` can therefore return twice for one signal.
+
+    Python allows both settings only on the main thread. If you start the worker on another thread, or handle `SIGURG`
+    yourself, give the main thread's waits a timeout.
+
+    ## Forks
+
+    In a process forked from a worker's, the pools of Django, psycopg, psycopg2 and SQLAlchemy start empty, and the
+    worker's other connections are disconnected. Other clients that handlers have opened are still inherited. On SQLite,
+    a fork waits up to 10 s for a running handler, whose lock the child would keep.
+
+    A fork that is made in C skips Python's hooks, so it does not wait. Such a child drops the connections when it first
+    uses one of those pools. For that, `start` wraps the methods of their classes that take and close connections.
+    """
 
     _stopped: queue.SimpleQueue[None] | None = None
 
@@ -39,6 +183,27 @@ class Worker(BaseWorker):
         """Returns once the subscribers are registered, or after 10 s if the database is unreachable.
 
         In uWSGI's master it only registers them. The worker then starts in each process that uWSGI forks.
+
+        That happens without `lazy-apps`, and `running` stays false in the master. Each forked process then starts the
+        worker in the background, after your own `post_fork_hook`. If it has `listen` or a `file:` target, only the
+        first process starts it.
+
+        With `--preload`, gunicorn runs the worker in its master, unless you start it in `post_worker_init` or in
+        FastAPI's lifespan.
+
+        `start` warns of these set-ups:
+
+        - gunicorn with `--preload`. Forks inherit what handlers have opened, such as HTTP sessions. Under gevent, they
+          also continue running handlers. Remove `--preload`, or start the worker in `post_worker_init`.
+        - uWSGI with `idle` or `cheap`. Nothing is handled while only the master is running. Use `cheaper`, or run the
+          worker in a process of its own.
+        - uWSGI with `skip-atexit`. Each end of a process counts as a crash of its running handlers. Set
+          `skip-atexit-teardown` instead.
+        - uWSGI's master runs the worker, because it is asynchronous, or starts on another thread or in a second
+          interpreter. Forked processes can then hang. Set `lazy-apps`.
+
+        uWSGI also skips its exit hooks if it stops a process during a request, as `harakiri` does. The running messages
+        are then delivered again.
         """
         with without_locals():
             # `run` does not return, so no fork would follow it.
@@ -133,13 +298,24 @@ class Worker(BaseWorker):
         fails, `on_give_up` runs. Returns the number of calls.
 
         If the worker is started, it handles the committed messages. This call waits for that, and raises their error.
+
+        A handler may then fail before `drain` is called. Its traceback is only in the log.
+
+        On MySQL, `drain` runs the binary to apply barrier commands, always in the drained connection's database. It
+        uses `store` only if that names the same host, port and database. Otherwise it takes the connection's own login.
+        A bare mysqlclient connection hides its login, and a verifying TLS context hides its settings, so those need
+        such a `store`.
         """
         return self._drain(connection, advance, attempt)
 
     def run_tick(
         self, name: str, connection: Any, /, *, at: datetime, since: datetime | None = None, attempt: int = 1
     ) -> int:
-        """For tests: runs one tick of the named schedule on this connection, and then drains as `drain` does."""
+        """For tests: runs one tick of the named schedule on this connection, and then drains as `drain` does.
+
+        It returns the number of calls, and needs the binary. The times are `datetime`s with a time zone. Django's and
+        Flask's workers need no `connection`.
+        """
         return self._drain(connection, None, attempt, self._tick(name, at, since))
 
     def _drain(

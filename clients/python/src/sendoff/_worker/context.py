@@ -46,6 +46,8 @@ class Context:
         """Sets the message's result, which counts if this attempt succeeds. In `on_give_up` it is dropped.
 
         `message_details` has it for as long as the outcome is kept, and so does a batch's member.
+
+        It raises `InvalidInput` for a value that is not JSON, or is larger than a member's result may be.
         """
         if self._has_committed:
             raise InvalidInput("set the result before the handler's transaction ends")
@@ -62,6 +64,8 @@ class Context:
         """Calls `work(connection)` in one short transaction that also completes the delivery, so it is applied once.
 
         Await it in `sendoff.aio`.
+
+        If a handler has used Flask's session or a scoped session, close that session before `context.transaction`.
         """
         if self._transact is None:
             raise InvalidInput(

@@ -34,7 +34,21 @@ _is_in_request: ContextVar[bool] = ContextVar("sendoff.django.request", default=
 
 
 class Worker(blocking.Worker):
-    """Takes its connections and its store from DATABASES, and imports each installed application's `subscribers`."""
+    """Takes its connections and its store from DATABASES, and imports each installed application's `subscribers`.
+
+    It runs handlers in `transaction.atomic()`, with the default time zone and language.
+    `sendoff.django.Worker(using, ...)` makes a worker for another database.
+
+    Django refuses `atomic(durable=True)` inside a handler's transaction. Subscribe such code with `transaction=False`;
+    its writes can then be repeated. If a handler leaves an `atomic` block open, the worker rolls that block back, and
+    the attempt fails.
+
+    A subscriber may be an `async def` function. Its ORM calls, such as `acreate`, run in the handler's transaction.
+    Call `sendoff.send` and `context.transaction` from it through `sync_to_async`.
+
+    While Django's test runner or pytest-django loads test files, `DATABASES` still names your real database. So if one
+    of those files imports `wsgi.py`, `worker.start()` only logs a warning.
+    """
 
     def __init__(self, using: str = DEFAULT_DB_ALIAS, **options: Any) -> None:
         super().__init__(self._connection, **options)
