@@ -4,10 +4,62 @@ import type { Adapter } from "./drivers/adapter.js";
 
 type Method = (...values: never[]) => unknown;
 
-/** better-sqlite3 or bun:sqlite, or Drizzle on one of them. */
+/**
+ * better-sqlite3 or bun:sqlite, or Drizzle on one of them.
+ *
+ * Their transactions cannot wait, so calls return their result directly, and a handler in a transaction must not be
+ * `async`. Nor may `around` wait before it calls one.
+ */
 export type SyncConnection = { pragma: Method; inTransaction: boolean } | { run(query: never): { changes: number } };
 
-/** A transaction, connection or pool of a supported driver, or an `Adapter`. */
+/**
+ * A transaction, connection or pool of a supported driver, or an `Adapter`.
+ *
+ * ## Drivers
+ *
+ * With TypeORM, a handler's transaction is an `EntityManager`. To send from a repository, pass its `manager`.
+ *
+ * Prisma 6 is accepted too, but 6.19 without its Rust engine leaks a connection whenever a commit or rollback fails.
+ *
+ * With Postgres.js 3, give `sql.end` a `timeout`: after a database restart, it can otherwise wait for ever.
+ *
+ * By default, pg ends the process when a connection is lost. So Sendoff adds an `error` listener to each pg pool that
+ * you pass it, and to the pool's clients. This includes the pool inside Drizzle, Kysely, Sequelize or Prisma 7. Your
+ * own listeners still run.
+ *
+ * Sendoff cannot reach the pool of Prisma 8, a pool that Prisma 7 has already opened, or Kysely's first connections.
+ * There, a server that shuts down just after a login can still end the process. To prevent that, give the ORM your own
+ * pool, and call `pool.on("connect", (client) => client.on("error", () => {}))`.
+ *
+ * ## Writes after a transaction's end
+ *
+ * A write outside a transaction throws `NotInTransaction`, as does a write on a pool. A write is also refused if its
+ * transaction ends while it waits, as when another branch of `Promise.all` throws. Once a handler has thrown or timed
+ * out, its `tx` and the builders made from it refuse your own queries too.
+ *
+ * Wait for every promise that uses a transaction, for example with `Promise.allSettled`, because these cases are not
+ * detected:
+ *
+ * - You have released a pg or mysql2 connection, or Drizzle's `db.transaction` has, and the pool has lent it to another
+ *   transaction. A late write joins that transaction. This does not apply to a handler's `tx`.
+ * - The transaction was a savepoint that has been rolled back. A late write joins the outer transaction.
+ * - On MySQL, a deadlock rolled back a transaction of Knex, Kysely or Prisma. They do not know, so a later write may
+ *   commit alone. In a handler this applies only to Kysely, Prisma and `Bun.SQL`: there, let a deadlock's error
+ *   propagate.
+ * - mysql2 before 3.25 cannot tell whether a connection is in a transaction.
+ *
+ * ## Commits inside a handler
+ *
+ * - With pg, mysql2, Drizzle on either, and better-sqlite3's `exec`, a `BEGIN` or `COMMIT` sets a savepoint, as do
+ *   mysql2's methods for them. Nothing is committed until your function returns. `ROLLBACK` returns to that savepoint.
+ *   Without one, the delivery fails.
+ * - With pg and mysql2, `release()` and `end()` do nothing.
+ * - With Knex and Sequelize, `commit()` does nothing. `rollback()` fails the delivery.
+ * - With TypeORM, the query runner's `commitTransaction()` and `release()` do nothing. `rollbackTransaction()` fails
+ *   the delivery. A nested transaction commits or rolls back its own savepoint.
+ *
+ * Any other commit is not deferred.
+ */
 export type Connection =
   | SyncConnection
   | { query: Method }

@@ -14,7 +14,12 @@ export interface Delivery {
   readonly record?: BrokerRecord | undefined;
   /** Whether this is a Kafka record with a null value. `json` reads it as `null`. */
   readonly isTombstone?: boolean;
-  /** Parses the body, and returns the schema's output. Throws an undecodable `Reject` if it does not match. */
+  /**
+   * Parses the body, and returns the schema's output. Throws an undecodable `Reject` if it does not match.
+   *
+   * The error's text has nothing of the body. Its property `issues` has the first ten paths and messages, which may
+   * quote the body. `sendoff messages show ID --bodies` shows them.
+   */
   json<T>(schema: StandardSchema<T>): T;
   /** The same for a schema that may be asynchronous. */
   json<T>(schema: StandardSchema<T>, options: { async: true }): Promise<T>;

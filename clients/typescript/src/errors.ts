@@ -35,7 +35,14 @@ export class InvalidDelivery extends SendoffError<"signature" | "corrupt"> {
   override name = "InvalidDelivery";
 }
 
-/** Throw this in a handler to have the message quarantined instead of retried. */
+/**
+ * Throw this in a handler to have the message quarantined instead of retried.
+ *
+ * If your own decoder cannot read a body, throw `new Reject(reason, { undecodable: true })`.
+ *
+ * To wrap `Reject` or `RetryAfter`, make it the `cause` of another error. If a chain has several, the outermost one
+ * wins. An `AggregateError` counts only if each member is one of the two. If it has both, the message is postponed.
+ */
 export class Reject extends SendoffError<"rejected"> {
   override name = "Reject";
   /** This version cannot read the body, so a worker tries the message again after a deploy. */

@@ -18,7 +18,11 @@ export interface HandlerOptions extends VerifyOptions {
   consumer: string;
 }
 
-/** Call it with a request's headers and raw body to get the response's status. */
+/**
+ * Call it with a request's headers and raw body to get the response's status.
+ *
+ * That call returns only the status, so the sender chooses the delay of a `RetryAfter`.
+ */
 export interface Handler extends Receive {
   /** A listener for `node:http`, or a route for Express. */
   node: NodeHandler;
@@ -33,6 +37,14 @@ export interface Handler extends Receive {
  * delivery, and 422 if `work` throws `Reject`. `RetryAfter` gives 425, which delays only the key, or 429 with `pause`.
  * Any other error rolls back and is rethrown, so the sender retries.
  * A commit in `work` takes effect only with the handler's own.
+ *
+ * `secrets` defaults to the variable `SENDOFF_WEBHOOK_SECRETS`; one is required. A delivery is the same as a worker's
+ * message.
+ *
+ * A body above `bodyBytesMax` gives 413, which quarantines the message. Catching a database error that ended the
+ * transaction, such as a deadlock, still rolls it back.
+ *
+ * To manage the transaction yourself, call `verify` and `admit`.
  */
 export function handler<D extends Connection>(
   database: D,

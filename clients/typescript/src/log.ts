@@ -6,7 +6,7 @@ import { invalid } from "./errors.js";
 const LEVELS = ["debug", "info", "warn", "error"] as const;
 export type Level = (typeof LEVELS)[number];
 
-/** `console`, a logger of pino, winston or NestJS, or any object whose methods take a message and its fields. */
+/** `console`, a logger of pino, winston or NestJS, or an object whose `debug`, `info`, `warn` and `error` take a message and its fields. */
 export type Logger =
   | Record<Level, (message: string, fields: Fields) => unknown>
   | (Record<Level, unknown> & { bindings(): unknown })

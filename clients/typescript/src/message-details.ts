@@ -54,7 +54,12 @@ export interface MessageDetails extends DeliveryDetails {
 export interface DetailsOptions {
   /** Default: the configured source. */
   source?: string | undefined;
-  /** Also read the headers and the body. On PostgreSQL, the role must be allowed to select them. */
+  /**
+   * Also read the headers and the body. On PostgreSQL, the role must be allowed to select them.
+   *
+   * `JSON.stringify`, spreading and `console.log` leave out the `headers`, `body` and `json()` that `withBodies` adds.
+   * Copy the ones that you want to serve.
+   */
   withBodies?: boolean | undefined;
 }
 

@@ -33,7 +33,12 @@ export interface ListOptions extends MessageFilter {
   after?: string | null | undefined;
   /** The size of a page, from 1 to 1,000. Default 50. */
   limit?: number | undefined;
-  /** Also read headers and bodies. On PostgreSQL, the role must be allowed to select them. */
+  /**
+   * Also read headers and bodies. On PostgreSQL, the role must be allowed to select them.
+   *
+   * `JSON.stringify`, spreading and `console.log` leave out the `headers`, `body` and `json()` that `withBodies` adds.
+   * Copy the ones that you want to serve.
+   */
   withBodies?: boolean | undefined;
 }
 

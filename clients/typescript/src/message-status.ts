@@ -38,7 +38,11 @@ export interface MessageStatus {
   subscribers: DeliveryStatus[];
 }
 
-/** Returns the state of a message, as a whole and for each subscriber. It needs no transaction and no worker. */
+/**
+ * Returns the state of a message, as a whole and for each subscriber. It needs no transaction and no worker.
+ *
+ * An id that no message could have, such as an empty one, has the state `unknown`.
+ */
 export function messageStatus<C extends Connection>(
   db: C,
   id: Identifier,

@@ -22,7 +22,12 @@ export interface Message {
   topic: string;
   /** Messages with the same key are first delivered in the order they were sent. */
   key?: Identifier | null | undefined;
-  /** A value to send as `application/json`. */
+  /**
+   * A value to send as `application/json`.
+   *
+   * Unless you set `jsonEncoder`, `undefined`, `NaN`, a `bigint`, an invalid `Date`, an `Error`, a `Map` and the like
+   * are refused. A property that is `undefined` is left out.
+   */
   json?: unknown;
   /** Bytes, or text to send as UTF-8. */
   body?: string | Uint8Array | undefined;

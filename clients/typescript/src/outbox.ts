@@ -20,7 +20,13 @@ export const BY_KEY = "seq = (SELECT seq FROM sendoff_message_key WHERE id = ? A
 export const HAS_NO_TRIGGER = `SELECT 1 AS found FROM information_schema.statistics
   WHERE table_schema = DATABASE() AND table_name = 'sendoff_outbox' AND index_name = 'sendoff_unique_id'`;
 
-/** Adds a message to the transaction and returns its id. The relay publishes it after the commit. */
+/**
+ * Adds a message to the transaction and returns its id. The relay publishes it after the commit.
+ *
+ * The limits are checked before any SQL runs. Repeating a `source` and `id` is the driver's unique violation.
+ *
+ * The active OpenTelemetry span's context is added to `headers`, unless they have `traceparent`.
+ */
 export function send<C extends Connection>(tx: C, message: Message): Returned<C, string> {
   return write(tx, function* (dialect) {
     const valid = buildMessage(message);
@@ -29,7 +35,11 @@ export function send<C extends Connection>(tx: C, message: Message): Returned<C,
   }, "to send without other writes, use sendInOwnTransaction");
 }
 
-/** Sends the messages in order, in one statement if they fit, and returns their ids. */
+/**
+ * Sends the messages in order, in one statement if they fit, and returns their ids.
+ *
+ * If one is invalid, none is sent.
+ */
 export function sendAll<C extends Connection>(tx: C, messages: Iterable<Message>): Returned<C, string[]> {
   return write(tx, function* (dialect) {
     if (!(Symbol.iterator in Object(messages))) throw invalid("the messages must be an array or another iterable");
@@ -39,7 +49,11 @@ export function sendAll<C extends Connection>(tx: C, messages: Iterable<Message>
   });
 }
 
-/** Sends the message unless its source and id were sent before, and returns whether it did. */
+/**
+ * Sends the message unless its source and id were sent before, and returns whether it did.
+ *
+ * After a duplicate, the transaction stays usable.
+ */
 export function sendOnce<C extends Connection>(tx: C, message: Message & { id: Identifier }): Returned<C, boolean> {
   return write(tx, function* (dialect) {
     const valid = buildMessage(message);

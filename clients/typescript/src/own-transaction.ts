@@ -10,7 +10,20 @@ import { send } from "./outbox.js";
 const BEGIN_MS = 10_000;
 const NEEDS_POOL = "sendInOwnTransaction needs a pool, or a database with no open transaction; inside a transaction, use send";
 
-/** Begins a transaction on the pool, sends the message, commits, and returns the id. The message is not atomic with any other write. */
+/**
+ * Begins a transaction on the pool, sends the message, commits, and returns the id. The message is not atomic with any other write.
+ *
+ * If you call it while your own transaction is open, the result depends on what you pass:
+ *
+ * - The transaction, or a single connection, gives `InvalidInput`.
+ * - So does better-sqlite3, Drizzle or TypeORM on it, `bun:sqlite` or PGlite.
+ * - On a pool with a free connection, the message commits, even if your transaction rolls back.
+ * - A pool with no free connection, such as Knex, Kysely, Prisma or `Bun.SQL` on SQLite, gives a `SendoffError` with
+ *   the code `timeout` after 10 s. Nothing is sent.
+ *
+ * The limit of 10 s applies to any wait for a connection. With TypeORM on SQLite, a call from a handler's transaction
+ * also ends at that limit.
+ */
 export function sendInOwnTransaction<D extends Connection>(database: D, message: Message): Returned<D, string> {
   const driver = driverFor(database);
   if (!driver.sync) return sendOnPool(driver, message) as Returned<D, string>;

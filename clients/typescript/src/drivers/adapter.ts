@@ -4,7 +4,13 @@ import { invalid } from "../errors.js";
 import { type AsyncDriver, type Dialect, guarded, type Isolation, nativeSql, type Result, type Statement, type Transact } from "./driver.js";
 import { fence } from "./fence.js";
 
-/** Stands for a pool if it has `transaction`, and otherwise for one transaction. */
+/**
+ * Stands for a pool if it has `transaction`, and otherwise for one transaction.
+ *
+ * For a library that Sendoff does not support, pass an adapter wherever a connection is expected. On MySQL and SQLite,
+ * give it `inTransaction()`, or a write outside a transaction is not detected. Its transactions must refuse queries
+ * after their end.
+ */
 export interface Adapter<Tx extends object = object> {
   dialect: Dialect;
   /** Runs `sql` with `values`. Placeholders are `$1`, `$2` on PostgreSQL and `?` elsewhere. */

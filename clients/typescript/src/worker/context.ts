@@ -3,14 +3,23 @@
 import type { Delivery } from "../delivery.js";
 
 export interface HandlerContext {
-  /** Aborted when the attempt is abandoned, at its timeout or a stop. A worker also aborts it if the message is cancelled with `abort`. */
+  /**
+   * Aborted when the attempt is abandoned, at its timeout or a stop. A worker also aborts it if the message is cancelled with `abort`.
+   *
+   * After a cancellation, its reason has the code `cancelled`. If the handler then throws, `onError` and the logger
+   * still get the error.
+   */
   readonly signal: AbortSignal;
 }
 
 export interface MemberContext {
   /** The id of the message's batch. */
   readonly batch: string | undefined;
-  /** Sets the message's result, a small JSON value that counts if this attempt succeeds. `onGiveUp` cannot set one. */
+  /**
+   * Sets the message's result, a small JSON value that counts if this attempt succeeds. `onGiveUp` cannot set one.
+   *
+   * With `transaction: false`, call `context.setResult` before `context.transaction` ends.
+   */
   readonly setResult: (result: unknown) => void;
 }
 

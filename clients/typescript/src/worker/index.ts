@@ -26,7 +26,27 @@ import { runTasks } from "./tasks.js";
 import { Turns } from "./turns.js";
 
 export interface WorkerOptions {
-  /** The URL of the pool's database. Default: the variable `SENDOFF_STORE`, the configuration file, or the pool's own. */
+  /**
+   * The URL of the pool's database. Default: the variable `SENDOFF_STORE`, the configuration file, or the pool's own.
+   *
+   * If no store is configured, the relay connects with the pool's settings. To get the current password, the worker
+   * calls the `password` function of pg or Postgres.js, Knex's `connection` function, or Sequelize's `beforeConnect`
+   * hooks. It does so at each start of the relay, and when the relay fails to connect. At the same times, it restores
+   * the temporary file of the certificates that the pool trusts, if that was deleted.
+   *
+   * The relay checks the server's certificate as the driver does. So with pg, `sslmode=require` checks the issuer and
+   * the host name. With mysql2 and no `ca`, the relay is stricter: it checks the host name even without
+   * `verifyIdentity`. Prisma hides `pg.defaults.ssl` from the worker, so set `ssl` in its adapter instead.
+   *
+   * Except on SQLite, these need `store`:
+   *
+   * - Kysely, `Bun.SQL`, Prisma 8, Prisma's MariaDB adapter and your own adapters, which hide their settings.
+   * - A pool that opens its own streams, and Sequelize with `replication`.
+   * - A pool whose `ssl` sets anything but `ca`, `rejectUnauthorized`, `require`, `verifyIdentity`, `minVersion` and
+   *   `maxVersion`, such as a client's `key`. The error names the setting. A `servername` that equals the host is
+   *   accepted, as is an empty `checkServerIdentity` function.
+   * - Postgres.js with a `path` that does not end in `.s.PGSQL.PORT`.
+   */
   store?: string | undefined;
   /** How many handlers hold a transaction at once. Default: half of the pool, and at most 8. */
   concurrency?: number | undefined;
@@ -42,7 +62,17 @@ export interface WorkerOptions {
   around?: Around | undefined;
   /** Wraps every handler with its transaction, so it can choose a tenant. With it, `batchMax` is ignored. */
   aroundTransaction?: AroundTransaction | undefined;
-  /** Receives handlers' errors and the relay's log. Default: standard error. */
+  /**
+   * Receives handlers' errors and the relay's log. Default: standard error.
+   *
+   * The exception is in the field `err`, or `stack` for winston, and may quote the body. NestJS gets it as the stack,
+   * and the other fields as JSON after the message.
+   *
+   * Operators see a failure with up to three causes, and the stack frames of each. The first error of an
+   * `AggregateError` counts as its cause. Node.js records only ten frames, which a library can fill. If your handler's
+   * line is missing, as with Kysely on SQLite, start Node.js with `--stack-trace-limit=50`. With Knex, set its option
+   * `asyncStackTraces` instead.
+   */
   logger?: Logger | undefined;
   /** Receives handlers' errors, and the relay's if it ends. They are then not printed, but `logger` still gets them. */
   onError?: ((error: unknown, context: { subscriber?: string; message?: Delivery }) => void) | undefined;
@@ -73,6 +103,59 @@ interface Run {
   ended?: Promise<unknown>;
 }
 
+/**
+ * Runs handlers in this process, fed by a relay that runs as its child.
+ *
+ * Call `subscribe` before `start`, which rejects a bad configuration. A handler inherits no `AsyncLocalStorage` value
+ * from the caller of `start`, or from another handler. Set such values in `around`.
+ *
+ * ## Exits
+ *
+ * The worker handles no signals, so call `stop` on `SIGTERM`, before you close the pool.
+ *
+ * `process.exit(0)` releases the running messages as `stop` does, unless a handler or a function that it awaits makes
+ * the call. Any other exit without `stop` counts as a crash.
+ *
+ * With `node:cluster`, start a worker in each process. When the primary disconnects a process, its worker stops, so
+ * that the process can exit. A child of `child_process.fork` keeps its worker after a disconnection, even if its parent
+ * has ended. To end it then, call `stop` on the event `disconnect`.
+ *
+ * ## Timeouts
+ *
+ * At the timeout, the worker closes the handler's connection, without using the pool. On MySQL it also sends `KILL`
+ * from a new connection. On PostgreSQL the server ends a transaction that is idle, or a statement that runs, for 2 s
+ * longer than the timeout. Synchronous code cannot be interrupted.
+ *
+ * Prisma, `Bun.SQL`, Postgres.js 3, Kysely on MySQL and adapters hide their connections. The worker rolls back instead,
+ * and cancels a running statement once the pool has a free connection. Set the driver's own network timeout, or a
+ * connection that goes silent keeps its place in the pool, and on MySQL its locks.
+ *
+ * `timeoutMs` replaces Prisma's `timeout` and `maxWait`. With Prisma 7, for webhooks and `drain` both are 30 minutes,
+ * unless you have changed them in `transactionOptions`.
+ *
+ * ## Ambient transactions
+ *
+ * If typeorm-transactional or `@nestjs-cls/transactional` manages the pool, a handler's transaction becomes that
+ * library's current transaction. So `@Transactional()` services, `txHost.tx` and the repositories that
+ * typeorm-transactional patches all join it. `runOnTransactionCommit` waits for the real commit. This also applies to
+ * `context.transaction`, webhooks and `drain`.
+ *
+ * Set the library up before the first handler runs, and give Sendoff the same pool object. Sendoff finds the library
+ * among the modules that Node.js has loaded, so keep both out of a bundle. Otherwise those writes commit by themselves.
+ * Sendoff warns of a bundled typeorm-transactional, but cannot detect a bundled `@nestjs-cls/transactional`.
+ *
+ * ## SQLite
+ *
+ * The relay writes to the same file as your application. So give each connection a busy timeout: better-sqlite3 has one
+ * by default, and `bun:sqlite` needs `PRAGMA busy_timeout = 5000`. Without one, `start` warns.
+ *
+ * A transaction that reads and then writes must take the write lock first. Otherwise it can fail with `SQLITE_BUSY`,
+ * whatever the timeout. A handler's transaction already has the lock.
+ *
+ * - With better-sqlite3 and `bun:sqlite`, begin with `db.transaction(work).immediate()`.
+ * - With Drizzle, begin with `db.transaction(work, { behavior: "immediate" })`.
+ * - With any other driver, make the first statement a write, such as `DELETE FROM sendoff_outbox WHERE 0`.
+ */
 export class Worker<D extends Connection = Connection> {
   readonly #resources: Resources;
   readonly #options: WorkerOptions;
@@ -114,6 +197,9 @@ export class Worker<D extends Connection = Connection> {
   /**
    * Calls `work` in a transaction for each message whose topic matches. Each subscriber applies a message once, in key
    * order. An error rolls back and is retried, except that `Reject` quarantines the message.
+   *
+   * `topics` is a pattern or an array of them. A name has 1 to 64 ASCII letters, digits, hyphens and underscores. A
+   * schedule cannot share its name with a subscriber.
    */
   subscribe(
     name: string,
@@ -191,7 +277,11 @@ export class Worker<D extends Connection = Connection> {
     }
   }
 
-  /** Waits for running handlers, by default for 30 seconds, and then rolls them back. Their messages are delivered again. */
+  /**
+   * Waits for running handlers, by default for 30 seconds, and then rolls them back. Their messages are delivered again.
+   *
+   * `isReady` is false from this call on.
+   */
   async stop(options: { timeoutMs?: number | undefined } = {}): Promise<void> {
     checkOptions("the options", options, ["timeoutMs"]);
     const timeoutMs = checkCount("timeoutMs", options.timeoutMs ?? 30_000, 3_600_000, 0);
@@ -211,13 +301,20 @@ export class Worker<D extends Connection = Connection> {
    * The connection may be in a transaction. A handler's error is thrown, and its message stays.
    *
    * If the worker is started, it handles the committed messages. This call waits for that, and throws their first error.
+   *
+   * On MySQL and SQLite, `drain` runs the binary to complete barriers, with the address of the drained connection. If
+   * the connection hides its address, `drain` uses `store`, and throws if that is another database.
    */
   async drain(connection: Connection = this.#resources.database, options: DrainOptions = {}): Promise<number> {
     checkOptions("the options", options, ["advanceMs", "attempt"]);
     return this.#drain(connection, options);
   }
 
-  /** For tests: runs one tick of a schedule, and then drains. Returns the number of calls, including the tick's. */
+  /**
+   * For tests: runs one tick of a schedule, and then drains. Returns the number of calls, including the tick's.
+   *
+   * It needs the binary, and can run the same `at` twice.
+   */
   async runTick(name: string, options: RunTickOptions): Promise<number> {
     checkOptions("the options", options, ["at", "since", "connection", "advanceMs", "attempt"]);
     const one = this.#subscribers.get(name);

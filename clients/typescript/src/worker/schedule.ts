@@ -22,7 +22,11 @@ export type Schedule =
       zone?: undefined;
     };
 
-/** The message of a schedule. */
+/**
+ * The message of a schedule.
+ *
+ * A schedule's `work` and `onGiveUp` get a `Tick`, but `around` and `onError` get the plain message.
+ */
 export interface Tick extends Delivery {
   /** When it was due. */
   readonly at: Date;
