@@ -11,7 +11,11 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.TreeMap;
 
-/** PostgreSQL applies a change at once, and a refusal is thrown. On MySQL the relay applies it later, so there is no reply. */
+/**
+ * PostgreSQL applies a change at once, and a refusal is thrown. On MySQL the relay applies it later, so there is no reply.
+ *
+ * <p>On MySQL, a change therefore returns an empty {@code Optional}. So does a late {@code ack} in a worker's handler.
+ */
 public final class Barrier {
     private static final String MYSQL_LATEST = " WHERE b.no = (SELECT MAX(no) FROM sendoff_barrier WHERE tenant = '' AND id = ?)";
     private final Sendoff sendoff;
@@ -31,7 +35,7 @@ public final class Barrier {
         this.id = id;
     }
 
-    /** A repeat changes nothing. It is refused if its members or options differ. */
+    /** A repeat changes nothing. The call is always strict, so a repeat is refused if its members or options differ. */
     public Optional<Reply> create(Collection<?> members, Plan plan) {
         return change("create", creation(members, plan));
     }

@@ -12,7 +12,25 @@ import java.util.Objects;
 import java.util.stream.Stream;
 import javax.sql.DataSource;
 
-/** Joins the transactions of a JTA manager, such as that of Quarkus. The data source must enlist its connections in them. */
+/**
+ * Joins the transactions of a JTA manager, such as that of Quarkus. The data source must enlist its connections in them.
+ *
+ * <p>A worker begins a JTA transaction for each message, in which the handler's writes, its sends and the inbox row commit
+ * together. The handler's {@code @Transactional} methods join that transaction, unless they use {@code REQUIRES_NEW}. Any exception
+ * rolls back, even a checked one.
+ *
+ * <ul>
+ * <li>The pool must give a transaction the same session each time, as Agroal does. Atomikos does not, so {@code JtaTransactions}
+ *     refuses it. Make such handlers idempotent.
+ * <li>You can send in any JTA transaction. Each send first calls the constructor's third argument, which flushes JPA.
+ * <li>The subscriber's {@code timeout} replaces the transaction manager's.
+ * <li>Each message has its own transaction, even with {@code batchMax}.
+ * <li>With Spring's {@code JtaTransactionManager}, declare such a {@code Sendoff} bean yourself, and make each listener
+ *     {@code @Transactional}. Leave out the third argument, and flush JPA before you send.
+ * </ul>
+ *
+ * <p>The client is tested with Quarkus 3.33 on the JVM, and with its Narayana and Agroal.
+ */
 public final class JtaTransactions implements Transactions {
     private static final int MANAGERS_TIMEOUT = 0;
     private final TransactionManager manager;

@@ -46,7 +46,11 @@ public final class Sendoff {
         this.spans = spans;
     }
 
-    /** For plain JDBC. Under Spring, use the bean instead. */
+    /**
+     * For plain JDBC. Under Spring, use the bean instead.
+     *
+     * <p>Turn auto-commit off and commit yourself; only {@code handle} and {@code Testing.reset} commit for you.
+     */
     public static Sendoff on(Connection connection, String source) {
         return on(connection, source, "sendoff");
     }
@@ -76,7 +80,15 @@ public final class Sendoff {
         return encoder.apply(value);
     }
 
-    /** Returns the message's id. A repeated id throws {@code duplicate} and leaves the transaction usable. */
+    /**
+     * Returns the message's id. A repeated id throws {@code duplicate} and leaves the transaction usable.
+     *
+     * <p>A send needs an open read-write transaction on Sendoff's database, and it must be the innermost one. A Kafka transaction may
+     * surround it, but not be nested in it.
+     *
+     * <p>Each send flushes JPA, so that messages follow the order of concurrent updates. {@code sendAll} flushes once for many
+     * messages. Do not send from an entity callback, which may run inside a flush.
+     */
     public String send(Message message) {
         if (message.id() == null) return sendAll(List.of(message)).get(0);
         if (!sendOnce(message)) throw new SendoffException("duplicate", "the source has already used the id " + message.id());
@@ -86,12 +98,19 @@ public final class Sendoff {
     /**
      * For code that has no transaction: begins one, sends and commits. The message is not tied to any other write.
      * Inside a transaction on Sendoff's database it throws {@code invalid}, because {@link #send} belongs there.
+     *
+     * <p>Its transaction has a timeout of ten seconds. With {@code spring.jpa.open-in-view}, it also flushes the request's changed
+     * entities, as any {@code @Transactional} method does.
      */
     public String sendInOwnTransaction(Message message) {
         return transactions.separately(() -> send(message), OWN_TRANSACTION_SECONDS);
     }
 
-    /** For plain JDBC: sends and commits on another connection of the pool. Under Spring, use the bean instead. */
+    /**
+     * For plain JDBC: sends and commits on another connection of the pool. Under Spring, use the bean instead.
+     *
+     * <p>The pool must have a connection to spare.
+     */
     public static String sendInOwnTransaction(DataSource dataSource, String source, Message message) {
         return sendInOwnTransaction(dataSource, source, "sendoff", message);
     }
@@ -183,7 +202,15 @@ public final class Sendoff {
         return read(db -> MessageQueries.count(db, filter));
     }
 
-    /** Returns whether the message is new. If so, do the work in the same transaction. Prefer {@link #handle}. */
+    /**
+     * Returns whether the message is new. If so, do the work in the same transaction. Prefer {@link #handle}.
+     *
+     * <p>Under Spring, {@code admit} requires {@code rollbackFor = Exception.class} on the innermost {@code @Transactional}, because a
+     * checked exception would lose the message.
+     *
+     * <p>Under JTA, use {@code handle}. After a checked exception, {@code @Transactional} would commit the admission and lose the
+     * message.
+     */
     public boolean admit(String consumer, String messageSource, Object id) {
         transactions.requireRollbackOnException();
         boolean isNew = write(new Admission(consumer, messageSource, id)::admit);
@@ -194,6 +221,13 @@ public final class Sendoff {
     /**
      * Applies a message once, and returns false for a duplicate. Any exception rolls back and is rethrown.
      * Under Spring it joins the current transaction or starts one. On a plain connection it always commits or rolls back.
+     *
+     * <p>After an exception, an outer transaction cannot commit. In a broker's listener, pass
+     * {@code Message.to(topic).source(source).id(id)}.
+     *
+     * <p>Writes to a second data source cannot commit with the inbox, so give that data source a {@code Sendoff} of its own.
+     * {@code handle} throws {@code no_transaction} if your method writes in a surrounding transaction of another PostgreSQL, MySQL or
+     * MariaDB data source. For other databases, it only warns.
      */
     public <E extends Exception> boolean handle(String consumer, Message message, Handler<E> handler) throws E {
         var admission = new Admission(consumer, message.source(), message.id());

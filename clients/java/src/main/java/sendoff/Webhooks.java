@@ -42,7 +42,12 @@ public final class Webhooks {
         Check.that(!keys.isEmpty() && keys.size() <= 8, "there must be 1 to 8 webhook secrets");
     }
 
-    /** Passes a verified request to the handler. An exception other than a rejection or a RetryAfter is logged, and gives status 500. */
+    /**
+     * Passes a verified request to the handler. An exception other than a rejection or a RetryAfter is logged, and gives status 500.
+     *
+     * <p>It verifies the signature over the raw bytes. In Spring MVC, take those as an {@code InputStream}, because
+     * {@code @RequestBody} would refuse an empty body.
+     */
     public Response respond(Map<String, List<String>> headers, InputStream body, Sendoff.Handler<?> handler) {
         try {
             return deliver(headers, body, handler);
@@ -53,7 +58,11 @@ public final class Webhooks {
         }
     }
 
-    /** Like {@link #respond}, but returns only the status. Exceptions other than a rejection or a RetryAfter propagate. */
+    /**
+     * Like {@link #respond}, but returns only the status. Exceptions other than a rejection or a RetryAfter propagate.
+     *
+     * <p>With Spring MVC but without Boot, this call needs a {@code FailedDeliveryResolver} bean, or Spring may answer 200.
+     */
     public <E extends Exception> int receive(Map<String, List<String>> headers, InputStream body, Sendoff.Handler<E> handler)
             throws E, IOException {
         return deliver(headers, body, handler).status();

@@ -16,7 +16,17 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicReference;
 import javax.sql.DataSource;
 
-/** Runs handlers in this process, fed by a relay that runs as its child. Subscribe and set the options before starting it. */
+/**
+ * Runs handlers in this process, fed by a relay that runs as its child. Subscribe and set the options before starting it.
+ *
+ * <p>Each attempt has a new thread, so thread-local values such as the MDC start empty. Messages that share a transaction through
+ * {@code batchMax} share that thread.
+ *
+ * <p>At a timeout, the handler's connection is closed and its thread is interrupted. On MySQL, a running statement may keep its locks
+ * until it ends.
+ *
+ * <p>The stack that operators see starts with the root cause and its frames. After a timeout, it shows where the handler was.
+ */
 public final class Worker implements AutoCloseable {
     private static final Duration STOP_WAIT = Duration.ofSeconds(30);
     private static final Duration DRAIN_WAIT = Duration.ofMinutes(1);
@@ -58,13 +68,22 @@ public final class Worker implements AutoCloseable {
         void wrap(Delivery delivery, Step handler) throws Exception;
     }
 
-    /** Like {@link Around}, but it starts before the handler has a connection, and ends after the commit or rollback. */
+    /**
+     * Like {@link Around}, but it starts before the handler has a connection, and ends after the commit or rollback.
+     *
+     * <p>The hook must call {@code run} on the same thread, outside any transaction.
+     */
     @FunctionalInterface
     public interface AroundTransaction {
         void wrap(Delivery delivery, Step transaction) throws Exception;
     }
 
-    /** For plain JDBC. The source is the default for the messages that handlers send. */
+    /**
+     * For plain JDBC. The source is the default for the messages that handlers send.
+     *
+     * <p>Do not use it under JTA. A {@code @Transactional} handler would commit on another connection, so a crash could apply it
+     * twice. The worker warns of this on Agroal, Atomikos and WildFly data sources.
+     */
     public Worker(DataSource dataSource, String source) {
         this(dataSource, source, "sendoff");
     }
@@ -103,7 +122,18 @@ public final class Worker implements AutoCloseable {
         return this;
     }
 
-    /** The URL of the pool's database. The default is {@code SENDOFF_STORE}, then the configuration file, then the pool's own. */
+    /**
+     * The URL of the pool's database. The default is {@code SENDOFF_STORE}, then the configuration file, then the pool's own.
+     *
+     * <p>The relay takes its URL, login and TLS settings from HikariCP, {@code PGSimpleDataSource} or Spring's driver-based data
+     * sources. With another pool or a Java trust store, set this option, which is {@code sendoff.worker.store} under Spring Boot. If
+     * no store is configured, the client also finds HikariCP behind a wrapper that implements {@code unwrap}. It does not look behind
+     * a routing data source.
+     *
+     * <p>Commands take the same JDBC URL. With MariaDB's {@code useSsl=true} alone, the relay checks no certificate, and the client
+     * warns. Add {@code serverSslCert} or {@code sslMode=verify-full}. When the database refuses the relay's login, the relay takes
+     * the pool's current user and password.
+     */
     public Worker store(String url) {
         return set("SENDOFF_STORE", url);
     }
@@ -135,7 +165,13 @@ public final class Worker implements AutoCloseable {
         return this;
     }
 
-    /** Wraps every handler with its transaction, so it can choose a tenant. Messages then never share a transaction. */
+    /**
+     * Wraps every handler with its transaction, so it can choose a tenant. Messages then never share a transaction.
+     *
+     * <p>Hibernate asks its {@code CurrentTenantIdentifierResolver} when the transaction begins, which is before the listener and
+     * {@code Worker.Around} run. So set the tenant in this hook, for example in the {@code ThreadLocal} that your resolver reads.
+     * Under Spring Boot, declare the hook as a bean.
+     */
     public Worker aroundTransaction(AroundTransaction wrapper) {
         Check.that(supervisor == null, "add aroundTransaction before starting the worker");
         transactionWrappers.add(wrapper::wrap);
@@ -148,7 +184,14 @@ public final class Worker implements AutoCloseable {
         return this;
     }
 
-    /** Creates or upgrades Sendoff's tables. The database is that of {@link #store}, or else the pool's, or else the environment's. */
+    /**
+     * Creates or upgrades Sendoff's tables. The database is that of {@link #store}, or else the pool's, or else the environment's.
+     *
+     * <p>On PostgreSQL, if HikariCP runs {@code SET ROLE} in {@code connectionInitSql}, the migration uses that role. The role must
+     * own Sendoff's tables or be able to create them, and the login must inherit its rights. Otherwise the login migrates, as it does
+     * with {@code sendoff.worker.store}. To have both the migration and the relay use a role in any case, add
+     * {@code options=-crole%3DNAME} to the URL.
+     */
     public void migrate() {
         var command = command("migrate");
         String poolUrl = command.environment().get("SENDOFF_POOL_URL");
@@ -223,6 +266,12 @@ public final class Worker implements AutoCloseable {
     /**
      * For tests: handles the committed messages that are due, and throws the first error of a handler since the last drain.
      * A worker that is not running is started for the call, and then stopped.
+     *
+     * <p>It sees only committed messages, so the test must not be {@code @Transactional}. It fails if the relay and the pool reach
+     * different outboxes. A topic that no listener takes is logged, and does not fail it.
+     *
+     * <p>Under Spring Boot, a worker that {@code sendoff.worker.enabled=false} has disabled makes no ticks, and its drain ignores
+     * {@code waitFor}.
      */
     public void drain(Duration limit) throws Exception {
         drain(Map.of("type", "drain"), limit);

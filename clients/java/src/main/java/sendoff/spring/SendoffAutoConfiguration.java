@@ -20,7 +20,12 @@ import sendoff.Sendoff;
 import sendoff.SendoffException;
 import sendoff.Webhooks;
 
-/** Provides {@link Sendoff} for the only or primary JDBC or JPA transaction manager, and {@link Webhooks} if there are secrets. */
+/**
+ * Provides {@link Sendoff} for the only or primary JDBC or JPA transaction manager, and {@link Webhooks} if there are secrets.
+ *
+ * <p>For another transaction manager, declare the result of {@link #create} as a bean. Without Boot, declare
+ * {@code new Sendoff(new SpringTransactions(manager), source, schema)}.
+ */
 @AutoConfiguration(afterName = {
     "org.springframework.boot.autoconfigure.transaction.TransactionAutoConfiguration", // Boot 3
     "org.springframework.boot.transaction.autoconfigure.TransactionAutoConfiguration", // Boot 4

@@ -11,6 +11,17 @@ import org.springframework.transaction.annotation.Isolation;
  * Runs a bean's method on a schedule, in one replica at a time. It returns void, and takes any of a {@link sendoff.Tick}, a
  * {@link sendoff.Delivery} and a {@link sendoff.Message}. Set either {@link #cron} or {@link #every}.
  * Strings may have placeholders, and durations are written like {@code 30s}. See {@link sendoff.Subscriber} for the options.
+ *
+ * <p>It differs from Spring's {@code @Scheduled} in these ways:
+ * <ul>
+ * <li>It runs in one replica, not in every one.
+ * <li>{@code cron} has five fields, without seconds: {@code 0 3 * * *} instead of {@code 0 0 3 * * *}.
+ * <li>If both day fields are set, either may match, and the start warns of that. In {@code @Scheduled} both must match, so
+ *     {@code 1-7 * MON} is the first Monday. Here, use {@code * * MON} and check the day of {@code tick.at()}.
+ * <li>The default zone is UTC, not the JVM's.
+ * <li>{@code every = "5s"} is counted from the epoch, whereas {@code fixedRate = 5000} is counted from the start.
+ * <li>A run may take a minute, unless you set {@code timeout}. {@code @Scheduled} has no time limit.
+ * </ul>
  */
 @Documented
 @Retention(RetentionPolicy.RUNTIME)
@@ -22,6 +33,8 @@ public @interface SendoffSchedule {
     /**
      * Five fields, such as {@code 0 3 * * MON-FRI}. Unlike in {@code @Scheduled}, there is none for seconds.
      * The value {@code -} disables the schedule.
+     *
+     * <p>A placeholder may have that value too. Disabling a schedule is the same as deleting it from the code.
      */
     String cron() default "";
 

@@ -14,7 +14,16 @@ import org.springframework.core.env.Environment;
 import sendoff.Sendoff;
 import sendoff.Worker;
 
-/** Runs the methods that have {@link SendoffListener} or {@link SendoffSchedule}. Test slices leave this out. */
+/**
+ * Runs the methods that have {@link SendoffListener} or {@link SendoffSchedule}. Test slices leave this out.
+ *
+ * <p>The worker starts after your migrations and before the web server. If listeners need the work of an {@code ApplicationRunner},
+ * set {@code sendoff.worker.start-when-ready=true}. A new subscriber is then registered after the web server has started. At shutdown,
+ * the worker waits for running listeners before other beans stop.
+ *
+ * <p>The health indicator {@code sendoffWorker} is up while the relay has registered the listeners and can use the database. The
+ * relay's log goes to the logger {@code sendoff}.
+ */
 @AutoConfiguration(after = SendoffAutoConfiguration.class)
 public class SendoffWorkerAutoConfiguration {
     /** It is lazy and has no condition, so that a listener without a Sendoff bean fails the start, and nothing else does. */
