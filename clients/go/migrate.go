@@ -22,6 +22,20 @@ type MigrateConfig struct {
 }
 
 // Migrate creates or upgrades Sendoff's tables by running `sendoff migrate`. Every replica can call it at its start.
+//
+// Migrate and a worker both run the sendoff binary, which makes its own connections:
+//   - With pgx, it connects as the pool does. The user, password and database may be set in code or by BeforeConnect.
+//     If the relay's login is refused, the worker calls that hook again.
+//   - With GORM that was opened with a DSN, it uses that DSN.
+//   - With SQLite, it uses the pool's file.
+//   - With any other pool, or pgx with a host, dialer or TLS set in code, set the option Store to your URL or DSN, or
+//     set SENDOFF_STORE.
+//
+// A worker warns of restrictions that are set only in code, such as pgx's ChannelBinding or TLS CipherSuites.
+//
+// If a pgx pool runs SET ROLE in AfterConnect, Migrate uses that role. The role must own Sendoff's tables or be able to
+// create them, and the login must inherit its rights. Otherwise the login migrates. To have both Migrate and the relay
+// use a role in any case, add options=-crole%3DNAME to the URL.
 func (c *Client[Tx]) Migrate(ctx context.Context, config MigrateConfig) error {
 	if config.Store != "" {
 		return c.migrate(ctx, config)

@@ -27,6 +27,10 @@ func (c *Client[Tx]) Send(ctx context.Context, tx Tx, message Message) (string, 
 
 // SendInOwnTransaction is Send for code that has no transaction. It takes a connection from the pool, sends and commits.
 // The message does not roll back with the caller's other writes. The call gives up after 30 seconds.
+//
+// The call never joins an open transaction. With NewConn, it refuses a connection that is in one.
+// If you hold the pool's last connection, the call fails at that limit of 30 seconds.
+// If you hold SQLite's write lock, it fails after the busy timeout.
 func (c *Client[Tx]) SendInOwnTransaction(ctx context.Context, message Message) (string, error) {
 	built, err := c.build(ctx, message)
 	if err != nil {

@@ -58,6 +58,20 @@ type Subscription[Tx any] struct {
 
 // Subscribe calls handler in a transaction for each matching message, in order per key. Its writes through tx are
 // applied once. An error or a panic rolls back and is retried. The body is decoded as Delivery.Decode does.
+//
+// The type of the handler's last parameter decides how the body is read:
+//   - For a message that was sent with JSON, use the value's type. As usual, encoding/json decodes a number in an any
+//     as a float64.
+//   - For one that was sent with Body, use []byte. This type also gets any other type's JSON, undecoded.
+//   - For one with neither, use struct{}, any or []byte.
+//
+// A body that does not decode is quarantined, and tried again after a deploy.
+//
+// Return Reject to quarantine the message, RetryAfter to postpone it, or Pause to pause the subscriber too. Besides
+// wrapping these errors, you can join them or pass them to panic.
+//
+// Do not commit or roll back tx. Pass on ctx, which ends at the timeout. A handler that ignores it loses its
+// transaction then, and delays its retry or a Stop by three seconds.
 func Subscribe[Tx, Body any](w *Worker[Tx], s Subscriber, handler func(ctx context.Context, tx Tx, d *Delivery, body Body) error) *Subscription[Tx] {
 	added := &Subscription[Tx]{worker: w, options: s, inTransaction: true, handle: func(ctx context.Context, tx Tx, d *Delivery) error {
 		var body Body

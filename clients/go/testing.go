@@ -17,6 +17,9 @@ import (
 // Drain is for tests. It runs the subscribers until no committed message is left for them now, or returns a handler's
 // first error. If the worker is not running, Drain starts and stops it.
 // It fails if the relay and the pool reach different outboxes.
+//
+// It needs the binary, and SQLite in a file. A topic that no subscriber takes is logged, and does not fail it. A worker
+// that Drain or RunTick starts makes no ticks by itself, and ignores Wait.
 func (w *Worker[Tx]) Drain(ctx context.Context) error { return w.drain(ctx, nil) }
 
 // RunTick is for tests. It runs one tick of the named schedule without waiting for its time, and then drains as Drain does.

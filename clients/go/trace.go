@@ -22,6 +22,8 @@ const (
 )
 
 // Span describes an operation for Config.Trace, by OpenTelemetry's conventions for messaging.
+//
+// Only sendoffpgx gives spans the attributes server.address and server.port.
 type Span struct {
 	// Name is "process TOPIC", "give_up TOPIC" or "send TOPIC". It is "send" if the topics differ.
 	Name string

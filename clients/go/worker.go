@@ -58,6 +58,9 @@ func NewWorker[Tx any](client *Client[Tx], config WorkerConfig) *Worker[Tx] {
 // AroundTx sets a hook like the option Around, which starts before the handler has a connection, and ends after the commit
 // or rollback. The pool's hooks see the values that it passes on, so it can choose a tenant. With it, BatchMax is ignored.
 // It panics if the worker is running, because handlers would go on without their tenant.
+//
+// The values of the context that the hook passes on reach the handler, and pool hooks such as pgx's BeforeAcquire. That
+// context's deadline is ignored.
 func (w *Worker[Tx]) AroundTx(around func(ctx context.Context, d *Delivery, next func(context.Context) error) error) {
 	w.mutex.Lock()
 	defer w.mutex.Unlock()
@@ -69,6 +72,9 @@ func (w *Worker[Tx]) AroundTx(around func(ctx context.Context, d *Delivery, next
 }
 
 // Run starts the worker, and stops it gracefully once ctx ends.
+//
+// If handlers outlast the GracePeriod, it rolls them back, logs each one and returns context.DeadlineExceeded. Let Run
+// or Stop return before main does, or the relay counts a crash.
 func (w *Worker[Tx]) Run(ctx context.Context) error {
 	if err := w.Start(ctx); err != nil {
 		return err

@@ -1,4 +1,22 @@
 // Package sendoffgorm connects Sendoff to GORM. Its transactions are *gorm.DB.
+//
+// Handlers get a *gorm.DB that has their context. PrepareStmt may be on or off. A send outside a transaction fails with
+// ErrInvalid.
+//
+// A handler can pass its tx to helpers that manage their own transactions:
+//   - Transaction or Begin starts a savepoint, and ignores any sql.TxOptions. The helper's writes commit with the
+//     handler.
+//   - Begin without a later Commit or Rollback fails the attempt.
+//   - Commit is deferred until the handler returns.
+//   - Rollback fails the attempt.
+//
+// A helper that uses the global db commits on another connection, so a retry repeats its writes. Model hooks run as
+// they do inside db.Transaction. If a transaction that is shared through BatchMax fails, its messages run again, and so
+// do their hooks.
+//
+// GORM also works through sendoffsql, with the pool from db.DB(). With PrepareStmt off, send on
+// tx.Statement.ConnPool.(*sql.Tx). A handler then gets a *sql.Tx. To use GORM on it, take
+// session := db.WithContext(ctx), set session.Statement.ConnPool = tx, and write through session.
 package sendoffgorm
 
 import (

@@ -17,6 +17,9 @@ func MySQL(db *sql.DB) sendoff.Driver[*sql.Tx] { return sqlDriver{db, driver.MyS
 
 // SQLite returns the driver for sendoff.NewClient, for modernc.org/sqlite or mattn/go-sqlite3.
 // Open the database with a busy timeout and _txlock=immediate, because the relay writes to it too.
+//
+// With modernc, _pragma=busy_timeout(5000) in the DSN sets that timeout. Without these options, a transaction that
+// reads and then writes can fail with SQLITE_BUSY. A worker warns if they are missing.
 func SQLite(db *sql.DB) sendoff.Driver[*sql.Tx] { return sqlDriver{db, driver.SQLite} }
 
 type sqlDriver struct {
