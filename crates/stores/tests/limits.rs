@@ -272,6 +272,34 @@ async fn groups_are_assigned_listed_and_claimed_in_pages<S: Database>() {
     assert_eq!(Vec::from_iter(left.map(|row| row.names.key.as_deref())), [Some("key-600")]);
 }
 
+async fn a_fan_out_stores_the_groups_that_it_is_given<S: Database>() {
+    let (_subject, store) = migrated::<S>().await;
+    let longest = "a".repeat(64);
+    let groups = [None, Some(""), Some("007"), Some("a'b\\\""), Some("ü"), Some(&longest)];
+    let messages = groups.map(|_| Message::builder("shop", "work").build().unwrap());
+    store.admin().send_all(&messages).await.unwrap();
+
+    let originals = Vec::from_iter((1..).zip(groups).map(|(seq, group)| {
+        let mut original = Original::new(seq, None);
+        original.groups.extend(group.map(|group| ("sync".to_owned(), group.to_owned())));
+        original
+    }));
+    let mut subscribers = Subscribers::default();
+    subscribers.add("plain", "work");
+    subscribers.add("sync", "work");
+
+    let deliveries = store.deliveries().unwrap();
+    deliveries.fan_out(&subscribers, &originals).await.unwrap();
+
+    let rows = deliveries.list(&DeliveryFilter::first(100)).await.unwrap();
+    let groups_of = |subscriber: &str| {
+        let own_rows = rows.iter().filter(|row| row.subscriber == subscriber);
+        Vec::from_iter(own_rows.map(|row| row.group.as_deref()))
+    };
+    assert_eq!(groups_of("sync"), groups);
+    assert_eq!(groups_of("plain"), [None; 6]);
+}
+
 async fn a_grant_is_bounded_in_bytes<S: Database>() {
     let (_subject, store) = migrated::<S>().await;
     deliver(&store, in_turn(1, 9, 9)).await;
@@ -296,5 +324,6 @@ on_each_database!(
     an_outdated_grant_changes_no_limit_and_claims_nothing,
     only_a_limit_that_was_unused_for_days_is_deleted,
     groups_are_assigned_listed_and_claimed_in_pages,
+    a_fan_out_stores_the_groups_that_it_is_given,
     a_grant_is_bounded_in_bytes
 );

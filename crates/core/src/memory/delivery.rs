@@ -293,7 +293,7 @@ impl State {
         now: Timestamp,
     ) -> BTreeSet<String> {
         let mut takers = BTreeSet::new();
-        for Original { seq, names: expected, failures, .. } in messages {
+        for Original { seq, names: expected, failures, groups, .. } in messages {
             let Some(row) = self.rows.get(seq).cloned() else { continue };
             let is_other = expected.as_ref().is_some_and(|names| names.id != row.plain.id);
             if is_other || self.deliveries.fanned_out.contains(seq) {
@@ -302,6 +302,10 @@ impl State {
             for new in subscribers.deliveries(&names(&row, 0)) {
                 takers.insert(new.subscriber.to_owned());
                 self.deliveries.append(&row, new, failures.as_deref(), now);
+
+                let appended = self.deliveries.rows.entry(self.deliveries.seq_last);
+                appended.and_modify(|row| row.group = groups.get(new.subscriber).cloned());
+
                 if new.prefix_bytes > 0 {
                     self.remove(*seq);
                 }

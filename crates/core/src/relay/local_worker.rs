@@ -1,13 +1,14 @@
 //! A relay's link to the worker that it runs in.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use crate::store::delivery::{DeliveryStore, FanOut, Original, Subscribers};
+use crate::message::Message;
+use crate::store::delivery::{DeliveryStore, FanOut, Original, Subscribers, group_of};
 
 /// A larger fan-out would delay the results that share its write.
 const OFFERED_MAX: usize = 32;
@@ -18,6 +19,8 @@ pub(crate) struct LocalWorker {
     pub(crate) deliveries: Arc<dyn DeliveryStore>,
     /// The worker's own subscribers, which count even if an operator has just removed them.
     pub(crate) subscribers: Subscribers,
+    /// The name and `group_by` header of each of them that has groups.
+    pub(crate) group_headers: Vec<(String, String)>,
     pub(crate) arrivals: mpsc::Sender<Arrival>,
 }
 
@@ -36,6 +39,15 @@ pub(crate) struct Offer {
 }
 
 impl LocalWorker {
+    /// The message's group for each of the worker's subscribers that takes it and has groups.
+    pub(super) fn groups_of(&self, message: &Message) -> BTreeMap<String, String> {
+        self.group_headers
+            .iter()
+            .filter(|(subscriber, _)| self.subscribers.takes(subscriber, message.topic()))
+            .map(|(subscriber, header)| (subscriber.clone(), group_of(message.headers(), header)))
+            .collect()
+    }
+
     /// Offers the messages to the worker, and returns whether it has fanned them out.
     pub(super) async fn offer(
         &self,

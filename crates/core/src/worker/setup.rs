@@ -143,6 +143,14 @@ impl Setup {
         Subscribers { topics: topics.collect(), queues, ..Subscribers::default() }
     }
 
+    /// The name and `group_by` header of each subscriber that has groups.
+    pub(super) fn group_headers(&self) -> Vec<(String, String)> {
+        let header_of = |subscriber: &Subscriber| {
+            Some((subscriber.name.to_string(), subscriber.limits.group_by.clone()?))
+        };
+        self.subscribers.iter().filter_map(header_of).collect()
+    }
+
     pub(super) fn registered_topics<'a>(
         &'a self,
         subscriber: &'a Subscriber,

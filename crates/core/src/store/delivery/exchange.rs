@@ -76,13 +76,16 @@ pub struct Original {
     /// Its size, which bounds the transactions that copy it. The store reads it together with missing names.
     #[doc(hidden)]
     pub size: usize,
+    /// By subscriber, the groups that are already known. Other deliveries get theirs in a later write.
+    #[doc(hidden)]
+    pub groups: BTreeMap<String, String>,
 }
 
 impl Original {
     /// A message that has not failed.
     #[must_use]
     pub fn new(seq: i64, names: Option<MessageNames>) -> Self {
-        Self { seq, names, failures: None, size: 0 }
+        Self { seq, names, failures: None, size: 0, groups: BTreeMap::new() }
     }
 }
 

@@ -11,7 +11,11 @@ const KEPT_BYTES: usize = 40;
 /// It is empty if the header is missing, or if the headers are invalid.
 #[must_use]
 pub fn group_name(headers: &[u8], header: &str) -> String {
-    let headers = Headers::from_json(headers).unwrap_or_default();
+    group_of(&Headers::from_json(headers).unwrap_or_default(), header)
+}
+
+/// The same for headers that are already decoded.
+pub(crate) fn group_of(headers: &Headers, header: &str) -> String {
     let value = headers.get(header).unwrap_or_default();
     if value.len() <= NAME_BYTES_MAX {
         return value.to_owned();

@@ -77,6 +77,7 @@ pub use grant::{
 };
 #[doc(hidden)]
 pub use group::group_name;
+pub(crate) use group::group_of;
 pub use handling::{DeliveryStatus, HandlingState, HandlingStatus};
 pub use history::{EndedDelivery, HistoryOf};
 pub(crate) use intake::to_broker_pattern;

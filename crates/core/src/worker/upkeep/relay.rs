@@ -81,6 +81,7 @@ pub(in crate::worker) async fn run(
         let worker = LocalWorker {
             deliveries: Arc::clone(&setup.deliveries),
             subscribers: setup.own(),
+            group_headers: setup.group_headers(),
             arrivals: arrivals.clone(),
         };
         match build(setup, Registry::of_worker(worker)) {

@@ -46,6 +46,12 @@ struct NewRow<'a> {
     start: Start,
 }
 
+impl NewRow<'_> {
+    fn group(&self) -> Option<&str> {
+        self.message.original.groups.get(self.delivery.subscriber).map(String::as_str)
+    }
+}
+
 /// How a delivery is inserted if its line is empty. Each later step would write the row again.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Start {
@@ -200,6 +206,8 @@ fn insert(sql: &Sql, rows: &[NewRow<'_>], exchange: &Exchange) -> String {
         ),
         ("tag", Param::integers(rows.iter().map(|row| tag(row.delivery)))),
         ("wanted", Param::integers(rows.iter().map(|row| row.start as i64))),
+        ("has_group", Param::integers(rows.iter().map(|row| i64::from(row.group().is_some())))),
+        ("group_name", Param::texts(rows.iter().map(|row| row.group().unwrap_or_default()))),
     ]);
     let (behind, claimed) = (Start::Behind as i64, Start::Claimed as i64);
 
@@ -233,7 +241,8 @@ fn insert(sql: &Sql, rows: &[NewRow<'_>], exchange: &Exchange) -> String {
     let created_at =
         format!("CASE WHEN o.due_at > o.created_at THEN {} END", sql.time("o.created_at"));
     let overtaken = overtaken::of_new(sql, &sent_at);
-    let start = format!("{start}, {}, {failures}, {overtaken}, {created_at}", sql.now());
+    let group = "CASE v.has_group WHEN 1 THEN v.group_name END";
+    let start = format!("{start}, {}, {failures}, {overtaken}, {created_at}, {group}", sql.now());
 
     let copy = copy(sql, "v.subscriber", "v.line", &start, &sent_at, &names.join(", "));
     format!("{copy} FROM {table} {} ORDER BY v.n", unseen(sql))
@@ -252,7 +261,7 @@ fn size(sql: &Sql) -> String {
 }
 
 /// An `INSERT` up to its `FROM`, which makes a delivery of each message `o`. `start` has the values of
-/// `ready_at`, `claim`, `worker`, `claimed_at`, `failures`, `overtaken` and `created_at`.
+/// `ready_at`, `claim`, `worker`, `claimed_at`, `failures`, `overtaken`, `created_at` and `group_name`.
 /// `names` has the source, topic and key.
 fn copy(
     sql: &Sql,
@@ -264,7 +273,7 @@ fn copy(
 ) -> String {
     format!(
         "INSERT INTO sendoff_outbox_delivery (subscriber, queue, line, run_at, ready_at, claim, worker, claimed_at, failures, overtaken, created_at,
-                message_seq, sent_at, id, source, topic, `key`, size, headers, body)
+                group_name, message_seq, sent_at, id, source, topic, `key`, size, headers, body)
          SELECT {subscriber}, {subscriber}, {line}, {}, {start}, o.seq, {sent_at}, o.id, {names}, {}, {}, {}",
         sql.now(), size(sql), headers(sql), body(sql),
     )
@@ -306,7 +315,7 @@ pub(super) fn redeliver(
         let (name, line) = (sql.text(subscriber), sql.integer(line));
         // With a list of failures, even an empty one, the old message supersedes no newer one.
         let start = format!(
-            "CASE WHEN {line} IS NULL THEN {} END, NULL, NULL, NULL, '[]', NULL, NULL",
+            "CASE WHEN {line} IS NULL THEN {} END, NULL, NULL, NULL, '[]', NULL, NULL, NULL",
             sql.now()
         );
 

@@ -55,6 +55,10 @@ impl<'a> Router<'a> {
             if let Content::Message(message) = &content {
                 original.names = Some(MessageNames::from(&**message));
                 original.size = message.size_bytes();
+
+                if let Some(worker) = &self.parts.subscribers.worker {
+                    original.groups = worker.groups_of(message);
+                }
             }
 
             is_delivered = original.names.as_ref().is_some_and(|names| {

@@ -1,7 +1,7 @@
 //! Gives a subscriber's new deliveries their groups, in the order in which they were made.
 //!
-//! The worker does this, and not whoever makes a delivery. So it also covers a backlog from before the option was
-//! set, and the deliveries of older relays. A delivery is claimed only once it has a group.
+//! A worker's own relay stores the group with each delivery. This covers the rest: a backlog from before the option
+//! was set, a broker's messages, and the deliveries of other relays. A delivery is claimed only once it has a group.
 
 use std::time::Duration;
 
