@@ -42,6 +42,8 @@ pub struct LimitStatus {
     pub waits_for: Option<Limit>,
     /// How many of its workers lack a limit that another has. They are older, or run other code, and ignore it.
     pub unlimited_workers: usize,
+    /// The most running handlers that any of its workers allows, unless one allows any number.
+    running_max: Option<u32>,
 }
 
 impl LimitStatus {
@@ -67,12 +69,18 @@ impl LimitStatus {
             .filter(|report| !has_both(report.unwrap_or(&LimitReport::default())))
             .count();
 
+        let running_max = workers.iter().try_fold(0, |highest, report| {
+            let own_max = (*report)?.limit.as_ref()?.running_max()?;
+            Some(own_max.max(highest))
+        });
+
         Some(Self {
             limit,
             group_by: reports.iter().find_map(|report| report.group_by.clone()),
             group_limit,
             waits_for: reports.iter().find_map(|report| report.awaited().cloned()),
             unlimited_workers,
+            running_max,
             ..Self::default()
         })
     }
@@ -112,16 +120,57 @@ impl LimitReport {
 
 /// Gives each status the use of its limit by all subscribers. Each comes with its own running handlers and rate.
 pub(super) fn add_usage(all: &mut [(&mut LimitStatus, u64, f64)]) {
-    let mut totals = BTreeMap::<String, (u64, f64)>::new();
+    let mut usages = BTreeMap::<String, Usage>::new();
     for (status, running, attempts_per_s) in all.iter() {
         let Some(limit) = &status.limit else { continue };
-        let total = totals.entry(limit.name().to_owned()).or_default();
-        total.0 += running;
-        total.1 += attempts_per_s;
+
+        let usage = usages.entry(limit.name().to_owned()).or_default();
+        usage.running += running;
+        usage.running_max = usage.running_max.max(status.running_max.map_or(u64::MAX, u64::from));
+        usage.attempts_per_s += attempts_per_s;
     }
 
     for (status, ..) in all {
-        let total = status.limit.as_ref().and_then(|limit| totals.get(limit.name()));
-        (status.running, status.attempts_per_s) = total.copied().unwrap_or_default();
+        let Some(usage) = status.limit.as_ref().and_then(|limit| usages.get(limit.name())) else {
+            continue;
+        };
+
+        // Workers report at different moments, so a place that has passed from one to another is counted twice.
+        status.running = usage.running.min(usage.running_max);
+        status.attempts_per_s = usage.attempts_per_s;
+    }
+}
+
+/// The use of one limit by all its subscribers.
+#[derive(Default)]
+struct Usage {
+    running: u64,
+    running_max: u64,
+    attempts_per_s: f64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The running handlers that are shown if workers with these limits together report nine.
+    fn shown(limits: &[Option<u32>]) -> u64 {
+        let report = |running| LimitReport {
+            limit: Some(Limit::new("crm").running(running)),
+            ..LimitReport::default()
+        };
+        let reports = Vec::from_iter(limits.iter().map(|running| running.map(report)));
+        let mut status = LimitStatus::of(reports.iter().map(Option::as_ref)).unwrap();
+
+        add_usage(&mut [(&mut status, 9, 0.0)]);
+        status.running
+    }
+
+    #[test]
+    fn more_handlers_than_the_limit_are_shown_only_if_a_worker_allows_them() {
+        assert_eq!(shown(&[Some(5), Some(5)]), 5);
+        assert_eq!(shown(&[Some(5), Some(7)]), 7);
+        assert_eq!(shown(&[Some(5), Some(20)]), 9);
+        assert_eq!(shown(&[Some(5), None]), 9);
     }
 }
