@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use super::close::{Trigger, end, evaluate, send_task};
-use super::create::later;
 use super::near::{Unknown, refusals};
 use super::task::ack_parent;
 use super::{GroupCounts, Header, Members, Resolution, ended, taken};
@@ -17,7 +16,7 @@ use crate::barrier::task::TaskKind;
 use crate::barrier::{Answer, LIVES, MEMBERS_MAX};
 use crate::error::Result;
 use crate::store::delivery::Cancellation;
-use crate::time::Timestamp;
+use crate::time::{Timestamp, later};
 
 /// The error text and channel recorded for an excluded member.
 pub const EXCLUDED: &str = "excluded";

@@ -1,7 +1,5 @@
 //! Creation.
 
-use std::time::Duration;
-
 use sha2::{Digest, Sha256};
 
 use super::close::{Trigger, evaluate, send_task};
@@ -14,7 +12,7 @@ use crate::barrier::status::BarrierState;
 use crate::barrier::task::TaskKind;
 use crate::barrier::{Answer, LIVES};
 use crate::error::Result;
-use crate::time::Timestamp;
+use crate::time::{Timestamp, later};
 
 /// Implements [`super::super::BarrierTransaction::create_barrier`].
 ///
@@ -166,8 +164,4 @@ async fn parents_end<M: Members>(
         ),
         Some(_) => Ok(Ok(header.expires_at)),
     }
-}
-
-pub(super) fn later(time: Timestamp, by: Duration) -> Timestamp {
-    time.checked_add(by).unwrap_or(Timestamp::MAX)
 }

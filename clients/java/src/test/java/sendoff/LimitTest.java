@@ -12,13 +12,10 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
 import java.util.function.Consumer;
 import java.util.stream.IntStream;
-import org.junit.jupiter.api.AfterEach;
-import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.condition.EnabledIfEnvironmentVariable;
 import org.junit.jupiter.api.function.Executable;
-import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.core.env.MapPropertySource;
 import org.springframework.core.env.PropertySource;
@@ -30,9 +27,8 @@ import sendoff.spring.SendoffWorkerAutoConfiguration;
 /** Limits that all workers share, and groups that take turns. */
 @EnabledIfEnvironmentVariable(named = "SENDOFF_TEST_BINARY", matches = ".+", disabledReason = "needs the servers of ./test clients")
 @Timeout(value = 180, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
-class LimitTest extends Fixture {
+class LimitTest extends WorkerFixture {
     private static final Limit ONE_AT_ONCE = Limit.named("crm").running(1);
-    private Worker worker;
 
     /** Notes the most calls that each tenant had at once. A call waits until every tenant has made one. */
     private static final class Service implements Worker.Handler {
@@ -61,24 +57,7 @@ class LimitTest extends Fixture {
     }
 
     LimitTest() {
-        super("POSTGRES", "postgresql", Manager.JDBC, "flyway");
-    }
-
-    @Override
-    SpringApplicationBuilder application() {
-        return super.application().lazyInitialization(true).properties("spring.main.web-application-type=none");
-    }
-
-    @BeforeEach
-    void prepare() {
-        Testing.reset(sendoff);
-        jdbc.update("DELETE FROM " + outbox + "_subscriber");
-        worker = newWorker();
-    }
-
-    @AfterEach
-    void finish() {
-        worker.close();
+        super("POSTGRES", "postgresql", Manager.JDBC);
     }
 
     @Test
@@ -213,10 +192,6 @@ class LimitTest extends Fixture {
 
         propertiesByReason.forEach((reason, properties) ->
             assertRefused(() -> startApplication(new MapPropertySource("limits", properties), new Report()).close(), "report", reason));
-    }
-
-    private Worker newWorker() {
-        return new Worker(sendoff).binary(BINARY);
     }
 
     private AnnotationConfigApplicationContext startApplication(PropertySource<?> limits, Object... listeners) {

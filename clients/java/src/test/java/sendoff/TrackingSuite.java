@@ -25,12 +25,10 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
-import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
-import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.core.env.MapPropertySource;
 import sendoff.spring.SendoffListener;
@@ -40,31 +38,17 @@ import shop.Invoices;
 
 /** Lists, details, results, aborts and expiry, and what a failure leaves for operators. */
 @Timeout(value = 180, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
-abstract class TrackingSuite extends Fixture {
+abstract class TrackingSuite extends WorkerFixture {
     private static final Duration HOUR = Duration.ofHours(1);
     private final BlockingQueue<String> seen = new LinkedBlockingQueue<>();
-    private Worker worker;
 
     TrackingSuite(String server, String driver, Manager manager) {
-        super(server, driver, manager, "flyway");
-    }
-
-    @Override
-    SpringApplicationBuilder application() {
-        return super.application().lazyInitialization(true).properties("spring.main.web-application-type=none");
+        super(server, driver, manager);
     }
 
     @BeforeEach
-    void prepare() {
-        Testing.reset(sendoff);
-        jdbc.update("DELETE FROM " + outbox + "_subscriber");
+    void forgetSeen() {
         seen.clear();
-        worker = new Worker(sendoff).binary(BINARY);
-    }
-
-    @AfterEach
-    void finish() {
-        worker.close();
     }
 
     @Test

@@ -95,7 +95,7 @@ impl<'a> Situation<'a> {
             }
         }
 
-        let blocked_by = self.line_up(&refusing, meters).filter(|_| rows_left > 0);
+        let blocked_by = self.line_up(&refusing, shared.as_ref(), meters).filter(|_| rows_left > 0);
         let not_full = candidates.iter().zip(is_full).filter(|(_, is_full)| !is_full);
         let still_open =
             not_full.map(|(one, _)| (one.queue.to_owned(), one.group.to_owned())).collect();
@@ -113,10 +113,10 @@ impl<'a> Situation<'a> {
     fn line_up(
         &self,
         refusing: &[(&String, usize)],
+        shared: Option<&String>,
         meters: &mut BTreeMap<String, Meter>,
     ) -> Option<(String, Wait)> {
-        let shared = self.limits.of_all().map(|(name, _)| name);
-        let shared_wait = shared.as_ref().and_then(|name| {
+        let shared_wait = shared.and_then(|name| {
             let meter = meters.get(name).filter(|meter| !meter.allows(self.subscriber))?;
             Some((name, meter.wait(self.subscriber)))
         });

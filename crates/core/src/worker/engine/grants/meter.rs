@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::store::delivery::{Holder, Limit, LimitChange, Rate, StoredLimit};
-use crate::time::{Timestamp, between, whole_micros};
+use crate::time::{Timestamp, between, later, whole_micros};
 
 /// The longest wait between two looks at a limit. Its rate may be corrected, or a start given back.
 const LOOK_MAX: Duration = Duration::from_secs(1);
@@ -312,10 +312,6 @@ fn next_start(rate: Rate, stored: Timestamp, details: &Details, now: Timestamp) 
     let is_possible = between(now, next_at) <= rate.interval() + LOOK_MAX;
     let is_idle = between(next_at, now) > IDLE_AFTER;
     if is_possible && !is_idle { next_at } else { now }
-}
-
-fn later(time: Timestamp, by: Duration) -> Timestamp {
-    time.checked_add(by).unwrap_or(Timestamp::MAX)
 }
 
 fn earlier(time: Timestamp, by: Duration) -> Timestamp {

@@ -331,8 +331,8 @@ impl Grants {
     }
 
     fn named(&mut self, subscriber: &str) -> Option<(usize, &mut Taker)> {
-        let mut takers = self.takers.iter_mut().map(|(index, taker)| (*index, taker));
-        takers.find(|(index, _)| self.setup.subscribers[*index].name.as_str() == subscriber)
+        let index = self.setup.index_of(subscriber)?;
+        Some((index, self.takers.get_mut(&index)?))
     }
 
     /// Starts the next step of giving groups to some subscriber's deliveries, if one is due.
@@ -406,7 +406,9 @@ impl Grants {
     /// Notes that a claimed delivery needs no handler.
     pub(super) fn skipped(&mut self, subscriber: usize, row: &DeliveryRow, demand: &mut Demand) {
         let limits = &self.setup.subscribers[subscriber].limits;
-        if let Some(taker) = self.takers.get_mut(&subscriber).filter(|_| limits.is_limited()) {
+        if limits.is_limited()
+            && let Some(taker) = self.takers.get_mut(&subscriber)
+        {
             taker.scout.skipped(row, limits.group_by.is_some());
         }
         self.not_started(row, demand);

@@ -40,7 +40,8 @@ pub(super) async fn read(
         let limits = &setup.subscribers[subscriber].limits;
 
         let has_due = own_fronts.iter().any(|(_, front)| front.due_at.is_some());
-        if let Some((name, limit)) = limits.of_all().filter(|_| has_due || !owed_groups.is_empty())
+        if (has_due || !owed_groups.is_empty())
+            && let Some((name, limit)) = limits.of_all()
         {
             needed.insert(name, (limit, None));
         }

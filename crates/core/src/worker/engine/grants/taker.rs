@@ -106,7 +106,8 @@ impl Taker {
         for (scan, front) in fronts {
             supply.surveyed(&scan.queue, front.due_at);
 
-            if let Some(seq) = front.ungrouped_seq.filter(|_| subscriber.limits.group_by.is_some())
+            if subscriber.limits.group_by.is_some()
+                && let Some(seq) = front.ungrouped_seq
             {
                 self.grouping.found(seq);
             }

@@ -1,0 +1,35 @@
+package sendoff;
+
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.springframework.boot.builder.SpringApplicationBuilder;
+
+/** Gives each test an empty outbox without subscribers, and a worker that has not started. */
+abstract class WorkerFixture extends Fixture {
+    Worker worker;
+
+    WorkerFixture(String server, String driver, Manager manager) {
+        super(server, driver, manager, "flyway");
+    }
+
+    @Override
+    SpringApplicationBuilder application() {
+        return super.application().lazyInitialization(true).properties("spring.main.web-application-type=none");
+    }
+
+    @BeforeEach
+    void prepare() {
+        Testing.reset(sendoff);
+        jdbc.update("DELETE FROM " + outbox + "_subscriber");
+        worker = newWorker();
+    }
+
+    @AfterEach
+    void finish() {
+        worker.close();
+    }
+
+    Worker newWorker() {
+        return new Worker(sendoff).binary(BINARY);
+    }
+}
