@@ -9,23 +9,33 @@ use std::time::Duration;
 use sendoff_core::backend::Store;
 use sendoff_core::barrier::Json;
 use sendoff_core::consumer::HandlerError;
+use sendoff_core::schedule::{Schedule, Tick};
 use sendoff_core::store::delivery::{
     Change, DeliveryFilter, DeliveryState, GiveUp, Original, Release, Subscribers, Update,
 };
 use sendoff_core::time::Clock;
-use sendoff_core::worker::{DeliveryDetails, HandlingState, Subscriber, message_details};
-use sendoff_core::{Message, Outbox};
+use sendoff_core::worker::{DeliveryDetails, HandlingState, Subscriber, message_details, run_now};
+use sendoff_core::{ErrorKind, Message, Outbox};
 
 use crate::deliveries::{MySql, Postgres, Sqlite};
 use crate::environment::Direct;
 use crate::replacements::on_each_database;
-use crate::schedules::{Database, migrated, until, worker};
+use crate::schedules::{Database, ended, migrated, until, worker};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
 trait Aborting: Database {
     /// Aborts a message in a transaction of its own, which commits or rolls back.
-    fn abort_and(&self, id: &str, commits: bool) -> impl Future<Output = bool> + Send;
+    fn abort_from(
+        &self,
+        source: &str,
+        id: &str,
+        commits: bool,
+    ) -> impl Future<Output = bool> + Send;
+
+    fn abort_and(&self, id: &str, commits: bool) -> impl Future<Output = bool> + Send {
+        self.abort_from("shop", id, commits)
+    }
 
     fn abort(&self, id: &str) -> impl Future<Output = bool> + Send {
         self.abort_and(id, true)
@@ -33,11 +43,11 @@ trait Aborting: Database {
 }
 
 impl Aborting for Sqlite {
-    async fn abort_and(&self, id: &str, commits: bool) -> bool {
+    async fn abort_from(&self, source: &str, id: &str, commits: bool) -> bool {
         let mut connection = rusqlite::Connection::open(self.0.path().join("shop.db")).unwrap();
         let transaction = connection.transaction().unwrap();
 
-        let is_found = Outbox::new("shop").abort_blocking(&transaction, id).unwrap();
+        let is_found = Outbox::new(source).abort_blocking(&transaction, id).unwrap();
         if commits {
             transaction.commit().unwrap();
         }
@@ -46,22 +56,22 @@ impl Aborting for Sqlite {
 }
 
 impl Aborting for MySql {
-    async fn abort_and(&self, id: &str, commits: bool) -> bool {
+    async fn abort_from(&self, source: &str, id: &str, commits: bool) -> bool {
         let mut connection = mysql_async::Conn::from_url(&self.0).await.unwrap();
         let mut transaction = connection.start_transaction(Default::default()).await.unwrap();
 
-        let is_found = Outbox::new("shop").abort(&mut transaction, id).await.unwrap();
+        let is_found = Outbox::new(source).abort(&mut transaction, id).await.unwrap();
         if commits { transaction.commit().await } else { transaction.rollback().await }.unwrap();
         is_found
     }
 }
 
 impl Aborting for Postgres<Direct> {
-    async fn abort_and(&self, id: &str, commits: bool) -> bool {
+    async fn abort_from(&self, source: &str, id: &str, commits: bool) -> bool {
         let mut client = self.connect().await;
         let mut transaction = client.transaction().await.unwrap();
 
-        let is_found = Outbox::new("shop").abort(&mut transaction, id).await.unwrap();
+        let is_found = Outbox::new(source).abort(&mut transaction, id).await.unwrap();
         if commits { transaction.commit().await } else { transaction.rollback().await }.unwrap();
         is_found
     }
@@ -400,6 +410,23 @@ async fn an_aborted_update_supersedes_nothing<S: Aborting>() {
     assert!(!is_fresh().await);
 }
 
+async fn no_tick_takes_over_the_period_of_an_aborted_one<S: Aborting>() {
+    let (database, store) = migrated::<S>().await;
+    let yearly = Schedule::every(HOUR * 24 * 365).unwrap();
+    let report =
+        Subscriber::scheduled_without_transaction("report", yearly, |_, _| async { Ok(()) });
+    let report = [report.unwrap()];
+    worker(&store, &report).register().await.unwrap();
+
+    let aborted = run_now(&store, "report").await.unwrap();
+    assert!(database.abort_from(Tick::SOURCE, &aborted.id("report"), true).await);
+    assert_eq!(run_now(&store, "report").await.unwrap_err().kind(), ErrorKind::Conflict);
+
+    let is_skipped = until(|| async { !ended(&store, "report", "skipped").await.is_empty() });
+    worker(&store, &report).run(is_skipped).await;
+    assert_eq!(run_now(&store, "report").await.unwrap().since, aborted.at);
+}
+
 async fn results_and_aborts_expire_with_their_outcomes<S: Aborting>() {
     let (database, store) = migrated::<S>().await;
     let calls = Calls::default();
@@ -452,6 +479,7 @@ on_each_database!(
     an_aborted_message_is_not_given_up,
     an_applied_message_is_never_called_skipped,
     an_aborted_update_supersedes_nothing,
+    no_tick_takes_over_the_period_of_an_aborted_one,
     results_and_aborts_expire_with_their_outcomes,
     a_quarantined_message_expires_and_frees_its_key
 );

@@ -156,8 +156,10 @@ pub(super) fn is_busy(ScheduleState { now, row, pending, .. }: &ScheduleState) -
     // The period of an older tick, which an operator has retried, cannot be joined to the next one.
     let is_older = pending.names.id != Tick::new(covered_until(row), row.since).id(&row.name);
     // Its next claim ends or quarantines it, without running the handler.
-    let is_finished =
-        pending.is_applied || suspects::is_fatal(pending) || pending.awaits_quarantine();
+    let is_finished = pending.is_applied
+        || pending.is_aborted
+        || suspects::is_fatal(pending)
+        || pending.awaits_quarantine();
 
     is_held || is_older || is_finished
 }
@@ -241,6 +243,11 @@ mod tests {
         let mut state = waiting_tick(0, 60);
         edit(state.pending.as_mut().unwrap());
         next_tick(&state, None)
+    }
+
+    #[test]
+    fn no_tick_takes_over_the_period_of_an_aborted_one() {
+        assert!(replacement_after(|tick| tick.is_aborted = true).is_none());
     }
 
     #[test]

@@ -106,7 +106,10 @@ fn states(sql: &Sql, schedules: &[(&str, i64)]) -> String {
            LEFT JOIN sendoff_outbox_schedule s ON s.name = w.name LEFT JOIN {first}",
         sql.now(),
         read::in_inbox("d"),
-        row::select(&[("worker", &read::live_worker(sql, "d"))]),
+        row::select(&[
+            ("worker", &read::live_worker(sql, "d")),
+            ("is_aborted", &read::is_aborted())
+        ]),
         floor::whole_line(sql, "v.line"),
         sql.fence(),
     )
