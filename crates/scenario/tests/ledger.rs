@@ -55,6 +55,8 @@ pub(crate) struct Ledger {
     pub(crate) taken_in: BTreeMap<String, Moment>,
     /// When the store counted a full backlog.
     pub(crate) full_backlogs: Vec<Moment>,
+    /// When a worker's grant was outdated, because another worker had changed the limit.
+    pub(crate) lost_races: Vec<Moment>,
     /// Each record that a worker has stored, or found to be a repeat.
     pub(crate) reads: Vec<(Moment, String)>,
     pub(crate) acts: Vec<Act>,

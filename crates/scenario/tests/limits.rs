@@ -14,6 +14,9 @@ use crate::world::World;
 
 pub(crate) const HEADER: &str = "tenant";
 
+/// On a slow link, how long a place is idle between two handlers: a result is stored, the limit read, and a claim made.
+pub(crate) const PLACE_CHANGES_HANDS_IN: Duration = Duration::from_millis(150);
+
 /// Two differ only in case, which a database may ignore. The last is too long to be stored whole.
 pub(crate) const TENANTS: [Option<&str>; 4] = [
     Some("acme"),

@@ -162,6 +162,9 @@ forward! {
             let at = self.world.ledger().now();
             let claims = self.store.exchange(exchange).await?;
 
+            if claims.is_grant_outdated {
+                self.world.ledger().lost_races.push(at);
+            }
             self.record_claims(exchange, &claims.rows, at);
             Ok(claims)
         };

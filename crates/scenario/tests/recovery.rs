@@ -14,6 +14,7 @@ use crate::details;
 use crate::entries::{Command, Feature, Setting};
 use crate::fleet::Fleet;
 use crate::ledger::{Act, Call, Moment};
+use crate::limits::PLACE_CHANGES_HANDS_IN;
 use crate::operator::Operation;
 use crate::scenario::{Definition, OTHER_TOPIC, RETIRED, TOPICS};
 use crate::view::{self, ROWS_MAX, Row};
@@ -21,9 +22,6 @@ use crate::world::World;
 
 /// Longer than any wait that the operator cannot end, even on a busy machine.
 const TIME_MAX: Duration = Duration::from_secs(150);
-
-/// On a slow link, how long a place is idle between two handlers: a result is stored, the limit read, and a claim made.
-const PLACE_CHANGES_HANDS_IN: Duration = Duration::from_millis(150);
 
 pub(crate) async fn run(world: &World, mut fleet: Fleet) {
     let healed_at = world.ledger().note("the handlers are fixed".to_owned());

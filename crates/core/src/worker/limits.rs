@@ -45,12 +45,13 @@ impl Limits {
         rates.map(Rate::interval).max().unwrap_or_default()
     }
 
-    pub(super) fn report(&self, waits_for: Option<&str>) -> Option<LimitReport> {
+    pub(super) fn report(&self, waits_for: Option<(&str, u8)>) -> Option<LimitReport> {
         self.needs_grants().then(|| LimitReport {
             limit: self.shared.clone(),
             group_by: self.group_by.clone(),
             group_limit: self.per_group.clone(),
-            waits_for: waits_for.map(str::to_owned),
+            waits_for: waits_for.map(|(limit, _)| limit.to_owned()),
+            waited_percent: waits_for.map_or(0, |(_, percent)| percent),
         })
     }
 

@@ -100,7 +100,11 @@ fn is_skipped_soon(facts: &Facts<'_>, abort: &Abort, job: &Job) {
     let since = abort.span.end.max(*first_seen).max(freed_at);
 
     // A copy of an applied message must not be called skipped, so it waits for its turn and ends as a duplicate.
-    let is_duplicate = |at| facts.acted(REPEATS, job, &until(at)) && facts.is_applied(job, at);
+    let found_duplicate =
+        facts.calls(job).iter().any(|call| call.conduct == Conduct::FindsDuplicate);
+    let is_duplicate = |at| {
+        (found_duplicate || facts.acted(REPEATS, job, &until(at))) && facts.is_applied(job, at)
+    };
     let is_late = |at: &Moment| since + STARTS_WITHIN < *at && !is_duplicate(*at);
 
     let mut late = rows.iter().map(|(at, _)| *at).filter(is_late);

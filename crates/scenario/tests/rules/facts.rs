@@ -317,8 +317,14 @@ impl<'a> Facts<'a> {
 
     /// The calls that a worker was running, one for each transaction.
     pub(super) fn running(&self, process: usize, at: Moment) -> Vec<&'a Call> {
+        self.running_within(process, &(at..at))
+    }
+
+    /// The same for all moments of the span, including its end.
+    pub(super) fn running_within(&self, process: usize, span: &Span) -> Vec<&'a Call> {
         let calls = self.ledger.calls.iter().enumerate().filter(|(place, call)| {
-            call.process == process && call.assignment.start == *place && call.span.contains(&at)
+            let is_running = call.span.start <= span.end && span.start < call.span.end;
+            call.process == process && call.assignment.start == *place && is_running
         });
         calls.map(|(_, call)| call).collect()
     }

@@ -8,7 +8,7 @@ use sendoff_core::store::delivery::{DeliveryState, SubscriberState};
 use super::facts::{Facts, REQUEUES, SECOND, last, overlap, until};
 use super::on_time::{self, STARTS_WITHIN};
 use super::usage::{self, Account, Usage};
-use crate::entries::Fault;
+use crate::entries::{Fault, Feature};
 use crate::ledger::{Call, Job, Moment, Span};
 use crate::limits::{Bound, Limits, Spacing, TENANTS};
 use crate::scenario::Definition;
@@ -26,6 +26,8 @@ const STARTS_AHEAD_MAX: usize = 2;
 const LEAD_MAX: Duration = SECOND;
 /// A worker judges by about the last three seconds, and reports every two.
 const REPORTED_WITHIN: Duration = Duration::from_secs(5);
+/// On a slow link, this many lost races take about half of that time.
+const RACES_TO_FALL_BEHIND: usize = 25;
 
 pub(super) fn check(facts: &Facts<'_>) {
     for (account, usages) in &facts.usages {
@@ -64,7 +66,10 @@ fn starts_are_spaced(facts: &Facts<'_>, account: Account, usages: &[Usage<'_>]) 
 
     for Usage { call, bound, .. } in usages {
         let Some(Spacing { interval, slack }) = bound.spacing(facts.world) else { continue };
-        if may_restart_count(facts, *bound, &(previous_at..call.granted.end)) {
+
+        // The previous grant was decided shortly before it was stored.
+        let decided_at = previous_at.saturating_sub(SECOND / 4);
+        if may_restart_count(facts, *bound, &(decided_at..call.granted.end)) {
             next_at = Duration::ZERO;
         }
 
@@ -271,6 +276,13 @@ fn wait_is_reported(facts: &Facts<'_>, view: &View, row: &Row, since: Moment) {
     else {
         return;
     };
+
+    // On a slow link, workers that race for one limit lose much time although it has room. That counts as being behind.
+    let lately = last(REPORTED_WITHIN, view.at);
+    let lost_races = facts.ledger.lost_races.iter().filter(|at| lately.contains(*at));
+    if facts.scenario.has(Feature::SlowLink) && lost_races.count() >= RACES_TO_FALL_BEHIND {
+        return;
+    }
 
     let state = status.state();
     if matches!(state, SubscriberState::Ok | SubscriberState::Behind) {

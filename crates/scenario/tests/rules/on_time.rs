@@ -11,6 +11,7 @@ use super::{limits, newest};
 use crate::entries::{Command, Conduct, Fault, Feature, Intake, Setting};
 use crate::handler::RETRY_AFTER;
 use crate::ledger::{Call, Job, Moment, Sent, Span, is_within};
+use crate::limits::PLACE_CHANGES_HANDS_IN;
 use crate::scenario::{Definition, REMOTE};
 use crate::view::{Row, View};
 
@@ -77,11 +78,17 @@ fn is_not_early(facts: &Facts<'_>, call: &Call) {
     let Some(window) = facts.world.time_of(facts.definition(call), Setting::Wait) else { return };
     let opens_window = |other: &Sent| {
         let other_job = Job::new(&job.subscriber, &other.id);
+
+        // A member runs without a window. If it leaves its batch after a failure, an update replaces its retry.
+        let has_run_as_member = other.batch.is_some()
+            && facts.calls(&other_job).iter().any(|earlier| earlier.span.start < at);
+
         other.key == sent.key
             && (other.id == sent.id
                 || !facts.is_applied(&other_job, at)
                 || facts.acted(REPEATS, &other_job, &until(at)))
             && (other.transaction.start + window < at + margin
+                || has_run_as_member
                 || facts.acted(REQUEUES, &other_job, &until(at)))
     };
     let has_window = key.is_some() && sent.batch.is_none() && facts.is_calm(&last(window, at));
@@ -370,8 +377,13 @@ pub(super) fn has_free_handler(
     let keeper = last_call.filter(|call| !call.is_alone()).map(|call| call.process);
     let keeper = keeper.filter(|process| facts.ledger.processes[*process].span.contains(&at));
 
+    // A limited subscriber claims nothing ahead, so it begins to ask for a handler only once that is free.
+    let is_handed_over =
+        definition.limits.bounds().next().is_some() && facts.scenario.has(Feature::SlowLink);
+    let lately = last(if is_handed_over { PLACE_CHANGES_HANDS_IN } else { Duration::ZERO }, at);
+
     workers.any(|(process, _)| {
-        let mut running = facts.running(process, at);
+        let mut running = facts.running_within(process, &lately);
         let runs_alone = |call: &&Call| {
             at < call.span.start + ALONE_FOR && facts.is_suspected(&call.job, at, 2, 2)
         };

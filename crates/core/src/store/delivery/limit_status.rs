@@ -10,6 +10,9 @@ use super::limit::Limit;
 /// With starts further apart than this, the last minute has too few to tell how much of a rate is used.
 const KNOWN_SPACING_MAX: Duration = Duration::from_secs(3);
 
+/// The idle handler may move between workers, so a subscriber waits for a limit if their waits add up to this.
+const WAITED_PERCENT_MIN: u32 = 70;
+
 /// One worker's limits for one subscriber.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -19,6 +22,8 @@ pub(crate) struct LimitReport {
     pub(crate) group_limit: Option<Limit>,
     /// The name of the limit that has lately kept a due delivery waiting.
     pub(crate) waits_for: Option<String>,
+    /// For how much of the time that limit has left a handler idle.
+    pub(crate) waited_percent: u8,
 }
 
 /// A subscriber's limits and groups, over all workers.
@@ -74,11 +79,19 @@ impl LimitStatus {
             Some(own_max.max(highest))
         });
 
+        let waited_percent: u32 =
+            reports.iter().map(|report| u32::from(report.waited_percent)).sum();
+        let longest_wait = reports.iter().max_by_key(|report| report.waited_percent);
+        let waits_for = match longest_wait {
+            Some(report) if waited_percent >= WAITED_PERCENT_MIN => report.awaited().cloned(),
+            _ => None,
+        };
+
         Some(Self {
             limit,
             group_by: reports.iter().find_map(|report| report.group_by.clone()),
             group_limit,
-            waits_for: reports.iter().find_map(|report| report.awaited().cloned()),
+            waits_for,
             unlimited_workers,
             running_max,
             ..Self::default()
@@ -164,6 +177,22 @@ mod tests {
 
         add_usage(&mut [(&mut status, 9, 0.0)]);
         status.running
+    }
+
+    #[test]
+    fn the_waits_of_all_workers_add_up() {
+        let is_limited = |percents: [u8; 2]| {
+            let reports = percents.map(|waited_percent| LimitReport {
+                limit: Some(Limit::new("crm").running(1)),
+                waits_for: Some("crm".to_owned()),
+                waited_percent,
+                ..LimitReport::default()
+            });
+            LimitStatus::of(reports.iter().map(Some)).unwrap().waits_for.is_some()
+        };
+
+        assert!(is_limited([35, 35]));
+        assert!(!is_limited([35, 34]));
     }
 
     #[test]

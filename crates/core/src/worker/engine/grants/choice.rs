@@ -75,8 +75,10 @@ impl<'a> Situation<'a> {
             && let Some(Reverse((_, index))) = open.pop()
         {
             let names = || own_limits[index].iter().chain(&shared);
+            let shared_meter = shared.as_ref().and_then(|name| meters.get(name));
             let refuses = |name: &&String| {
-                meters.get(*name).is_none_or(|meter| !meter.allows(self.subscriber))
+                let meter = meters.get(*name);
+                meter.is_none_or(|meter| !meter.allows_beside(self.subscriber, shared_meter))
             };
 
             if let Some(name) = names().find(refuses) {

@@ -15,6 +15,9 @@ use crate::time::{Timestamp, between, later, whole_micros};
 /// The longest wait between two looks at a limit. Its rate may be corrected, or a start given back.
 const LOOK_MAX: Duration = Duration::from_secs(1);
 
+/// The shortest wait for a start that is kept for another subscriber.
+const LOOK_MIN: Duration = Duration::from_millis(1);
+
 /// How often to look for a free place. A worker whose handler ends fills that place itself, so this is rarely needed.
 const LOOK_FOR_PLACE: Duration = Duration::from_millis(200);
 
@@ -120,7 +123,7 @@ impl Meter {
             running,
             taken: BTreeMap::new(),
             start_kept_until: rate
-                .map_or(Timestamp::MAX, |rate| later(stored.next_at, rate.slack())),
+                .map_or(Timestamp::MAX, |rate| later(stored.next_at.min(next_at), rate.slack())),
             has_refund: false,
             is_changed: false,
         }
@@ -166,16 +169,37 @@ impl Meter {
 
     /// Whether this subscriber may start a handler.
     pub(super) fn allows(&self, subscriber: &str) -> bool {
-        let ahead = self.ahead_of(subscriber);
-        let kept_starts = if self.now < self.start_kept_until { ahead } else { 0 };
-
-        self.starts() > kept_starts && self.places() > ahead
+        self.allows_beside(subscriber, None)
     }
 
-    /// How many waiting subscribers go first. While places are scarce, those with fewer running handlers do.
+    /// The same for a subscriber that also has a shared limit. No place is kept for one that waits behind it there.
+    /// Otherwise each could have its turn at one of the two limits, and neither would start.
+    pub(super) fn allows_beside(&self, subscriber: &str, shared: Option<&Self>) -> bool {
+        let ahead = self.waiting_before(subscriber);
+        let kept_starts = if self.now < self.start_kept_until { ahead.len() } else { 0 };
+
+        let waits_behind = |other: &str| {
+            shared.is_some_and(|shared| {
+                shared.is_waiting(other) && shared.waiting_before(other).contains(&subscriber)
+            })
+        };
+        let kept_places = ahead.iter().filter(|other| !waits_behind(other)).count();
+
+        self.starts() > kept_starts && self.places() > kept_places
+    }
+
+    fn is_waiting(&self, subscriber: &str) -> bool {
+        self.details.waiting.iter().any(|(other, _)| other == subscriber)
+    }
+
     pub(super) fn ahead_of(&self, subscriber: &str) -> usize {
+        self.waiting_before(subscriber).len()
+    }
+
+    /// The waiting subscribers that go first. While places are scarce, those with fewer running handlers do.
+    fn waiting_before(&self, subscriber: &str) -> Vec<&str> {
         if self.has_turn_left(subscriber) {
-            return 0;
+            return Vec::new();
         }
 
         let waiting = &self.details.waiting;
@@ -186,7 +210,8 @@ impl Meter {
             (running.copied().unwrap_or(0), position.unwrap_or(usize::MAX))
         };
 
-        waiting.iter().filter(|(other, _)| rank(other) < rank(subscriber)).count()
+        let names = waiting.iter().map(|(name, _)| name.as_str());
+        names.filter(|other| rank(other) < rank(subscriber)).collect()
     }
 
     /// A start that was given back has not used up its subscriber's turn. But a long run of claims that need no
@@ -265,7 +290,7 @@ impl Meter {
         } else if self.starts() == 0 {
             (until_start, Reason::NextStart)
         } else if self.places() > self.ahead_of(subscriber) {
-            (until_free.min(LOOK_FOR_TURN), Reason::LaterStart)
+            (until_free.clamp(LOOK_MIN, LOOK_FOR_TURN), Reason::LaterStart)
         } else if self.is_contested(subscriber) {
             (LOOK_FOR_TURN, Reason::Place)
         } else {

@@ -5,6 +5,12 @@
 //! 3. The next exchange stores that *grant* and makes its claims, unless another worker has changed a limit meanwhile.
 //!
 //! A survey sees only stored results, so those of these subscribers are stored before it.
+//!
+//! A limit could be checked inside the claim's statement, but the turns of groups and subscribers would
+//! then be written in three SQL dialects. A lost race costs one more read.
+//!
+//! A grant lists its claims instead of counting all. Under an open snapshot, a count would read more dead
+//! rows with each claim.
 
 mod choice;
 mod grouping;
@@ -242,6 +248,8 @@ impl Grants {
             Phase::Claiming(plans) => plans,
             other => return self.phase = other,
         };
+        let planned_for = Vec::from_iter(plans.keys().copied());
+        let mut with_room = Vec::new();
         for (index, planned) in plans {
             let Some(taker) = self.takers.get_mut(&index) else { continue };
             let supply = demand.supply(index);
@@ -253,8 +261,26 @@ impl Grants {
                     supply.skipped = 0;
                     if taker.claimed(planned, claim, &claims.rows, now) {
                         supply.end_wait_for_grant();
+                        with_room.push(index);
                     }
                 }
+            }
+        }
+
+        self.pass_room_on(&with_room, &planned_for, demand);
+    }
+
+    /// Some subscribers have taken more of their limit than they had due. Those that it has refused for that need not wait.
+    fn pass_room_on(&mut self, with_room: &[usize], planned_for: &[usize], demand: &mut Demand) {
+        let limit_of = |index: usize| self.setup.subscribers[index].limits.shared.as_ref();
+
+        for &index in planned_for {
+            let Some(limit) = limit_of(index) else { continue };
+            if with_room.iter().any(|other| limit_of(*other) == Some(limit))
+                && let Some(taker) = self.takers.get_mut(&index)
+            {
+                taker.waiting.had_room();
+                demand.supply(index).end_wait_for_grant();
             }
         }
     }
@@ -425,9 +451,9 @@ impl Grants {
         self.released(index, demand);
     }
 
-    /// The name of the limit that has lately held the subscriber back.
-    pub(super) fn waits_for(&self, subscriber: usize, now: Instant) -> Option<&str> {
-        self.takers.get(&subscriber)?.waiting.limit(now)
+    /// The name of the limit that has lately held the subscriber back, and for what percentage of the time.
+    pub(super) fn waits_for(&self, subscriber: usize, now: Instant) -> Option<(&str, u8)> {
+        self.takers.get(&subscriber)?.waiting.report(now)
     }
 }
 

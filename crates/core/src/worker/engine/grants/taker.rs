@@ -187,11 +187,18 @@ impl Taker {
             supply.await_grant(now + pause, !is_for_all_groups);
         }
 
+        // On a slow database, the handler was also idle during its last claim, its result and this survey.
+        let awaits_start =
+            blocked_by.as_ref().is_some_and(|(_, wait)| wait.reason == Reason::NextStart);
+        if awaits_start && wants.is_empty() {
+            self.waiting.came_too_soon(survey_took * 3);
+        }
+
         // Several surveys and exchanges may come before the next choice, since other subscribers have theirs too.
         let until_next_choice = pause + survey_took * 10;
         let refusal = blocked_by.as_ref().map(|(name, _)| (&**name, until_next_choice));
         self.waiting.chosen(refusal, has_due, now);
-        self.expects_start = blocked_by.is_some_and(|(_, wait)| wait.reason == Reason::NextStart);
+        self.expects_start = awaits_start;
 
         let names = wants.iter().flat_map(|want| subscriber.limits.of_delivery(group_of(want)));
         let versions = names.filter_map(|(name, _)| {

@@ -42,6 +42,13 @@ impl Waiting {
         }
     }
 
+    /// Counts this much of the time since the latest choice as waiting, because the rate has allowed no start since.
+    pub(super) fn came_too_soon(&mut self, round_trips: Duration) {
+        if let Some((_, imposed)) = &mut self.latest {
+            *imposed = round_trips.max(*imposed);
+        }
+    }
+
     /// Notes that the latest choice got more starts than it could use.
     pub(super) fn had_room(&mut self) {
         self.latest = self.latest.map(|(chosen_at, _)| (chosen_at, Duration::ZERO));
@@ -52,6 +59,19 @@ impl Waiting {
         // With one threshold, the state would flicker whenever the idle handler moves to another worker.
         let share_min = if self.was_limited { 0.35 } else { 0.5 };
         (self.share_at(now, true) > share_min).then_some(&self.limit)
+    }
+
+    /// The last limit that has held the subscriber back, and for what percentage of the time. Most of it counts as all.
+    pub(super) fn report(&self, now: Instant) -> Option<(&str, u8)> {
+        let share = if self.limit(now).is_some() { 1.0 } else { self.share_at(now, true) };
+
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "a share is from 0 to 1"
+        )]
+        let percent = (share * 100.0) as u8;
+        (percent > 0).then_some((&self.limit, percent))
     }
 
     fn share_at(&self, now: Instant, had_work: bool) -> f64 {

@@ -162,6 +162,33 @@ fn a_quick_subscriber_gets_half_of_the_places_from_a_slow_one() {
 }
 
 #[test]
+fn two_subscribers_do_not_each_keep_a_place_that_the_other_needs() {
+    let with_waiting = |subscribers: [&str; 2]| {
+        let mut shared = Shared::new(Limit::new("crm").running(1));
+        assert_eq!(shared.ask("holder", 1), 1);
+        assert_eq!(subscribers.map(|subscriber| shared.ask(subscriber, 1)), [0, 0]);
+
+        shared.end_oldest("holder");
+        shared.meter()
+    };
+    let of_all = with_waiting(["a", "b"]);
+    let of_group = with_waiting(["b", "a"]);
+
+    assert!(of_all.allows("a") && of_group.allows_beside("a", Some(&of_all)));
+    assert!(!of_all.allows("b") && !of_group.allows("a"));
+}
+
+#[test]
+fn a_raised_rate_keeps_no_start_for_longer_than_its_slack() {
+    let mut shared = Shared::new(Limit::new("crm").rate(1, SECOND * 3));
+    assert_eq!((shared.ask("a", 1), shared.ask("b", 1)), (1, 0));
+
+    shared.limit = Limit::new("crm").rate(1, SECOND);
+    shared.pass(SECOND * 3 / 2);
+    assert_eq!(shared.ask("a", 1), 1);
+}
+
+#[test]
 fn a_subscriber_that_stops_asking_loses_its_turn() {
     let mut shared = Shared::new(Limit::new("crm").running(1));
     shared.ask("a", 1);
