@@ -13,15 +13,13 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 README = Path("README.md")
 INDEX = Path("docs/README.md")
+API_INDEX = Path("docs/languages/api-references.md")
 
 LINK = re.compile(r"\]\((?P<path>[^)#:]+)(?P<anchor>#[^)]*)?\)")
 INDEX_ENTRY = re.compile(r"- \[(?P<title>[^]]+)]\((?P<path>[^)]+)\)")
 FENCE = re.compile(r" *```\w*")
 
-API_PAGE = """# API references
-
-These references are generated from the libraries' source.
-
+API_LINKS = """
 - [Python](python/index.html)
 - [TypeScript](typescript/index.html)
 - [Go](go.md)
@@ -42,6 +40,8 @@ def place(path: Path) -> Path:
     """Returns where a file or folder of the repository is in the book."""
     if path == README:
         return Path("index.md")
+    if path == API_INDEX:
+        return Path("api/index.md")
 
     folder = path.parent if path.parts[0] == "docs" else "repository" / path.parent
     if is_image(path):
@@ -124,9 +124,10 @@ def sidebar(pages: set[Path]) -> str:
             path = resolve(INDEX.parent, entry["path"])
             lines.append(f"- [{entry['title']}]({place(path)})")
             unlisted.remove(path)
+            if path == API_INDEX:
+                lines.append("  - [Go](api/go.md)")
 
-    lines += ["", "# Libraries and source", "", "- [API references](api/index.md)", "  - [Go](api/go.md)"]
-    lines.append("- [Files of the repository]()")
+    lines += ["", "# Source", "", "- [Files of the repository]()"]
     lines += [f"  - [`{path}`]({place(path)})" for path in sorted(unlisted)]
     return "\n".join(lines) + "\n"
 
@@ -135,8 +136,8 @@ def main(book: Path) -> None:
     pages = write_pages(book)
     (book / "SUMMARY.md").write_text(sidebar(pages))
 
-    (book / "api").mkdir()
-    (book / "api/index.md").write_text(API_PAGE)
+    with (book / place(API_INDEX)).open("a") as page:
+        page.write(API_LINKS)
 
 
 if __name__ == "__main__":
