@@ -29,7 +29,7 @@ pub(crate) struct RolesArguments {
     /// The role that runs a relay
     #[arg(long, value_name = "NAME")]
     pub(crate) relay: Option<String>,
-    /// The role that runs tenants' scripts
+    /// The role that runs a worker, or tenants' scripts
     #[arg(long, value_name = "NAME")]
     pub(crate) host: Option<String>,
     /// The role that inspects, requeues and discards

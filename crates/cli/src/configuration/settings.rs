@@ -36,7 +36,7 @@ settings! { RELAY:
         .help("Lease duration: how long other relays wait after this one crashes");
     RELAY_PUBLISH_TIMEOUT = Setting::new("relay.publish_timeout", Kind::Duration)
         .default("5s").flag("publish-timeout", "DURATION")
-        .help("Timeout for one publish; must be shorter than the lease");
+        .help("Timeout for one publish; if set, it must be shorter than the lease. Kafka and webhooks default to 30s");
     RELAY_POLL = Setting::new("relay.poll", Kind::Duration)
         .default("200ms").flag("poll", "DURATION")
         .help("Time between polls when idle; polls are quicker while messages flow");

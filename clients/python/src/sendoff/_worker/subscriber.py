@@ -100,8 +100,9 @@ class Subscriber(Consumer):
 def _fields(options: Options) -> dict[str, int]:
     """Checks the options, and returns them as the line `start` has them."""
     if unknown := options.keys() - ScheduleOptions.__annotations__.keys():
+        expected = ", ".join(ScheduleOptions.__annotations__)
         raise TypeError(
-            f"subscribe has no option {min(unknown)}; expected {', '.join(ScheduleOptions.__annotations__)}"
+            f"subscribe has no option {min(unknown)}; expected {expected}, or for a schedule cron, zone or every"
         )
     if not isinstance(transaction := options.get("transaction", True), bool):
         raise InvalidInput("transaction must be True or False")
