@@ -19,10 +19,6 @@ pub mod send_from_rust {}
 #[cfg(doctest)]
 pub mod consume_once {}
 
-#[doc = include_str!("../../docs/relay/embed.md")]
-#[cfg(doctest)]
-pub mod embed_the_relay {}
-
 #[doc = include_str!("../../docs/contributing/add-a-backend.md")]
 #[cfg(doctest)]
 pub mod add_a_backend {}

@@ -1,4 +1,8 @@
 //! Tracks one connection's publishes until they are acknowledged.
+//!
+//! We match acknowledgements ourselves, because the JetStream layer of async-nats does not fail in-flight
+//! publishes on disconnect. A client of our own would save some CPU time, but not enough to justify
+//! maintaining it.
 
 use std::sync::{Arc, Mutex};
 

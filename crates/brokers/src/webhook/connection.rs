@@ -2,6 +2,10 @@
 //!
 //! No task is spawned. The publish future owns the connection, so dropping the future closes it at
 //! once and no buffered data is sent later.
+//!
+//! The relay must also know whether a request was written, and address checks must resist DNS rebinding.
+//! Pooling clients such as reqwest hide all this, so we use hyper directly. We use only HTTP/1.1, because
+//! one lost HTTP/2 connection could leave a hundred outcomes unknown.
 
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,6 @@
 //! Turns the application's hints that it has sent a message into wake-ups.
+//!
+//! While commits wake the relay themselves, it waits 25 ms before it acts on a hint.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvError, RecvTimeoutError};

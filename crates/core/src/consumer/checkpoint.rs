@@ -1,4 +1,8 @@
 //! A subscription's position, kept in the consumer's store for brokers that do not keep it.
+//!
+//! A RabbitMQ stream keeps no position. NATS moves its own past a message at `max_deliver`, and we do not
+//! edit a team's durable consumer. Their subscriptions save a checkpoint each second, in the inbox's table
+//! of claims.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -13,6 +13,12 @@
 //! - The broker's acknowledgement deadline is extended while a message is queued or being handled.
 //!
 //! Brokers implement [`Subscription`] or [`Feed`], and database drivers implement [`Step`].
+//!
+//! A handler that ignores an error that ended its transaction is retried. An undecodable delivery is
+//! quarantined at once. The key of a quarantined message continues.
+//!
+//! While the database is unavailable, the consumer counts no attempts. A handler that loses its connection
+//! twice in a row while the database responds does use one.
 
 mod alias;
 mod background;

@@ -11,6 +11,15 @@
 //! - [`trace`] maps trace ids to W3C trace context.
 //!
 //! Relays forward the stored bytes without re-encoding them.
+//!
+//! To send an [`Envelope`] through Sendoff's outbox, to any target, wrap it with `bindings::nats::message`.
+//! `meta.lang` is `rust`; if a validator accepts only the published SDKs, use `envelope.with_lang("go")`.
+//! [`Envelope::receive`] validates a delivery within the input limits. Keep rejected messages: a newer
+//! consumer may understand them.
+//!
+//! `StoredIds` keeps handled ids in Sendoff's tables. `PostgresSeen` uses the Go SDK's table instead, and
+//! `PostgresClaims` and `SqliteClaims` use the PHP SDK's. With those, give each consumer its own table, and
+//! delete old rows yourself.
 
 pub mod app;
 pub mod bindings;

@@ -5,6 +5,9 @@
 //!
 //! serde_json is used only to convert to Rust types ([`Json::to`]), because enabling its order and
 //! precision features would change its behaviour for every crate in your program.
+//!
+//! Its `arbitrary_precision` breaks untagged and flattened types, and its `RawValue` keeps whitespace and
+//! escapes that BabelQueue's format forbids.
 
 mod number;
 mod object;

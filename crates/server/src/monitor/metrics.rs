@@ -1,4 +1,8 @@
 //! Defines and renders the metrics of every process. `docs/reference/metrics.md` documents them.
+//!
+//! There is no metrics library: embedding applications have their own, and a registry would duplicate every
+//! counter. Tracing uses only the OpenTelemetry API, since an exporter would add a network client and a
+//! queue.
 
 use sendoff_core::consumer::ConsumerStatus;
 use sendoff_core::relay::{RelayCounters, Timings};

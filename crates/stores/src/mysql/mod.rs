@@ -11,6 +11,13 @@
 //!   no gap locks. Senders may use any isolation level.
 //! - **Relays poll**, since the server has no notifications. Use [`sendoff_core::outbox::Wake`] in
 //!   the sender's process.
+//!
+//! A name's column is one byte longer than its limit, so a truncated value fails its check in any
+//! `sql_mode`. The relay never waits for a sender.
+//!
+//! Reading a barrier uses your transaction's snapshot, unless the transaction has changed that barrier.
+//! Sends and barrier calls can change `LAST_INSERT_ID()`, so read yours first. If you cancel a mysql_async
+//! call, for example with a timeout, drop the transaction.
 
 mod action;
 mod address;

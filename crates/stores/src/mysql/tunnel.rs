@@ -3,6 +3,9 @@
 //! mysql_async takes neither a stream nor a verifier, and its own TLS cannot read an X.509 version 1
 //! certificate even if it verifies nothing. So it connects in plaintext to a loopback port, which
 //! accepts that one connection.
+//!
+//! That port requires a random token. The driver's `native-tls` feature has no CRLs, and excludes the
+//! rustls feature that users' programs may enable.
 
 use std::io;
 use std::net::Ipv4Addr;

@@ -2,6 +2,10 @@
 //!
 //! The server regards such a session as active while it waits for the rest, and applies no timeout. So the
 //! session would keep its locks for as long as a proxy keeps the connection open.
+//!
+//! A process whose calls are slow ends such a session, if it holds a lock that only Sendoff takes.
+//! Sending each write as one text would avoid that state, but would put users' keys and errors into
+//! the server's log, and would cover only the deliveries.
 
 use std::time::Duration;
 

@@ -3,6 +3,8 @@
 //! All SQL in this store, including migrations, is written for the schema `sendoff`.
 //! [`SchemaName::sql`] substitutes another quoted name when a statement is prepared or sent. So the
 //! source shows the SQL as it usually runs, and migrations have the same checksum everywhere.
+//!
+//! `search_path` would allow object hijacking, and does not survive transaction pooling.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -1,4 +1,8 @@
 //! TLS to PostgreSQL and MySQL. OpenSSL verifies the chain, as it does for their own clients.
+//!
+//! Users give Sendoff the certificate files of `psql` or `mysql`, and expect the same verdict. rustls
+//! verifies for the public web: it trusts every entry of a root file, uses an issuer's first CRL, and
+//! cannot read X.509 version 1.
 
 mod names;
 mod settings;

@@ -2,6 +2,13 @@
 //!
 //! A failed batch is never attributed to a message. The relay publishes the unconfirmed messages
 //! one at a time, which finds the exact error.
+//!
+//! Fast ingest is cheaper (0.1 ms against 5 on an unreplicated file stream), but breaks two guarantees in
+//! server 2.15.3:
+//!
+//! - It checks storage quotas twice per message, and only the first check ends the batch. If another stream
+//!   fills the quota between the two, one message is rejected and the next can be stored.
+//! - With replicas, it counts a duplicate as stored before its original has reached a quorum.
 
 mod pacer;
 mod reply;

@@ -1,4 +1,7 @@
 //! What a delivery's columns mean. Rules match on these types, instead of testing columns for null.
+//!
+//! `DeliveryRow` is public, and other stores fill in its fields. So the stage is computed: a stored one
+//! could disagree with them.
 
 use super::line::Line;
 use super::queue::{Queue, QueueKind};

@@ -6,6 +6,9 @@
 //!
 //! The file is only advice, and is locked only while it is changed. If it is lost or two turns overlap, SQLite
 //! still keeps the transactions apart.
+//!
+//! Nothing shows that a writer waits, so a worker cannot yield on demand. The turns are not a row, because
+//! writing one would need the very lock that they share out.
 
 use std::convert::Infallible;
 use std::fs::{self, File, OpenOptions, TryLockError};

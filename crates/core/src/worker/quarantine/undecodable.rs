@@ -2,6 +2,10 @@
 //!
 //! The delivery is requeued once the worker that quarantined it is gone. During a rolling deploy,
 //! another old replica may then quarantine it again. That replica goes too, so a new one gets the last try.
+//!
+//! A requeue only at a worker's start would miss what the last old replica quarantines after the last new
+//! one has started. So the failure records its worker, as an extra key in the delivery's `failures`, which
+//! earlier releases ignore.
 
 use std::collections::BTreeSet;
 

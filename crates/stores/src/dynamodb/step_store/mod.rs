@@ -6,6 +6,11 @@
 //!    The rest is staged beforehand, and takes effect only if the transaction commits.
 //! 3. **Finish.** Move the staged rows into place and send continuations. This is idempotent; after
 //!    a crash, the message's redelivery or the sweep completes it.
+//!
+//! The outbox is in the same table, because writing directly to a queue would be a dual write.
+//!
+//! We rejected independent writes (not atomic), replaying whole steps from an intent log (their conditions
+//! no longer hold) and global secondary indexes (eventually consistent, and a cost on every write).
 
 mod assemble;
 mod snapshot;

@@ -3,6 +3,10 @@
 //!
 //! The next session repeats whatever this one has not recorded. So the writer outlives a broken
 //! stream and retries a failed checkpoint, or a lasting failure would flood the target.
+//!
+//! A checkpoint lists the unfinished changes before the last stored one, so a replay stores nothing twice
+//! without relying on unique ids. It is fenced by a revision, the server's start time and the publication's
+//! catalog rows. An overlap of owners causes only duplicates.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};

@@ -1,6 +1,10 @@
 //! Parses the replication stream: keepalives, and version 1 of the `pgoutput` protocol.
 //!
 //! Times are microseconds since 2000 by the server's clock.
+//!
+//! With version 1, the server handles savepoints, two-phase commit, TOAST and large transactions. We frame
+//! the stream ourselves, because `pgwire-replication` 0.5 opens its own socket, bypassing our host lists,
+//! TLS modes and `require_auth`.
 
 use bytes::Buf;
 

@@ -2,6 +2,8 @@
 //!
 //! The statement has every scan, and a filter's values turn off those that it does not need. Each scan reads
 //! a bounded number of rows, newest first, and says whether it was cut short.
+//!
+//! Choosing among small statements would put that rule into five languages.
 
 use sendoff_core::store::delivery::HandlingFilter;
 use sendoff_core::store::delivery::HandlingState::{
