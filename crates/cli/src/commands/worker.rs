@@ -10,17 +10,15 @@ use sendoff::server::Monitor;
 use sendoff::{Error, Worker};
 use tokio::time::sleep;
 
-use crate::admin;
 use crate::arguments::WorkerArguments;
 use crate::configuration::{Configuration, settings};
 use crate::exit::{CommandResult, Exit, Failure};
-use crate::listen::Server;
 use crate::log;
 use crate::stall;
 use crate::stop::Stop;
-use crate::store::{Store, until_reachable};
+use crate::store::until_reachable;
 use crate::target::Targets;
-use crate::worker::{self, Application, Phase, Probe, open_store};
+use crate::worker::{self, Application, Listener, Phase, Probe, open_store};
 
 const OPERATION: &str = "starting a worker";
 /// How long the worker may take to store its results once the application is gone.
@@ -121,7 +119,7 @@ async fn serve(
         _ = application.reaches(Phase::Stopping) => return Ok(application.check().map(|()| Exit::Done)?),
     }
     monitor.watch(&worker, "worker:");
-    let server = listen(configuration, &store, &monitor, &targets).await?;
+    let mut listener = Listener::start(configuration, &store, &monitor, &targets).await?;
     tracing::info!(event = "started", relay = %worker.id(), mode = "worker", from = store.shown, "the worker starts");
     application.ready();
     let names = start.subscribers.iter().map(|one| one.name.clone()).collect();
@@ -129,10 +127,11 @@ async fn serve(
     if start.pool.is_some() {
         tokio::spawn(worker::report_health(Arc::clone(application), worker.readiness()));
     }
-    run_until_stopped(worker, Arc::clone(application)).await;
-    if let Some(server) = server {
-        server.end().await;
+    tokio::select! {
+        () = run_until_stopped(worker, Arc::clone(application)) => {}
+        never = Box::pin(listener.take_address_over()) => match never {},
     }
+    listener.end().await;
     application.check()?;
     Ok(Exit::Done)
 }
@@ -188,21 +187,4 @@ async fn run_until_stopped(worker: Worker, application: Arc<Application>) {
         _ = running => {}
         () = overdue => {}
     }
-}
-
-/// Replicas on one machine share their settings, so the address goes to the first that binds it.
-async fn listen(
-    configuration: &Configuration,
-    store: &Store,
-    monitor: &Monitor,
-    targets: &[(String, String)],
-) -> Result<Option<Server>, Error> {
-    let Some(address) = configuration.text(&settings::RELAY_LISTEN) else { return Ok(None) };
-    let admin = admin::of_store(configuration, store)?;
-    let admin = targets.iter().fold(admin, |admin, (name, address)| admin.target(name, address));
-    let server = Server::begin(configuration, address, monitor, admin).await;
-    let warn = |error: &Error| {
-        tracing::warn!(event = "not_listening", %error, "running without the console and metrics");
-    };
-    Ok(server.inspect_err(warn).ok())
 }

@@ -148,6 +148,24 @@ fn the_console_links_a_batch_to_its_deliveries() {
 }
 
 #[test]
+fn a_replica_takes_the_address_over_from_one_that_stops() {
+    let folder = Folder::with_store();
+    let old = Application::start(&folder);
+    let port = listening_port(&old.relay);
+
+    let mut command = folder.command(&["worker", "--log-format", "json"]);
+    command.env("SENDOFF_RELAY_LISTEN", format!("127.0.0.1:{port}"));
+    let mut new = Application::spawn(command, &start(&json!({})));
+    assert_eq!(new.read()["type"], "ready");
+    until("it warns", || new.relay.err().contains("not_listening"));
+
+    old.stop();
+    assert_eq!(listening_port(&new.relay), port);
+    assert!(text_with(port, "/metrics", "").contains("sendoff_"));
+    new.stop();
+}
+
+#[test]
 fn the_console_aborts_a_batchs_running_handler() {
     const OPERATOR: &str = "an-operators-token-of-the-tests";
     let folder = Folder::with_store();

@@ -174,7 +174,7 @@ fn judge_counts(
                 describe(count, count >= count_max),
                 begin_with(&begin.quarantined)
             ),
-            "run `sendoff messages list --state quarantined`, fix the cause, then run `sendoff messages requeue ID`",
+            "run `sendoff messages list --state quarantined`, fix the cause, then run `sendoff messages retry ID`",
         ),
     };
     let held = match stats.held {
