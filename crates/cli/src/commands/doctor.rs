@@ -7,6 +7,7 @@ use std::time::Duration;
 use sendoff::inbox::{ConsumerName, judge_inbox_retention};
 use sendoff::relay::TARGET_DEFAULT;
 use sendoff::server::operations::doctor::{examine, name_targets, stalled};
+use sendoff::server::operations::subscribers;
 use sendoff::store::doctor::Limits;
 use sendoff::store::{Doctor, Finding, Grade, Stall, StallCause};
 use sendoff::{Error, target_drivers};
@@ -26,8 +27,8 @@ use crate::target::subscriber;
 const NO_CONSUMER: &str = "sendoff-doctor";
 /// The time allowed for checking whether a target explains a stall.
 const TARGET_TIMEOUT: Duration = Duration::from_secs(6);
-/// A relay takes free lanes at its next renewal, which is at most two seconds away unless it is overloaded.
-const HANDOVER_MAX: Duration = Duration::from_secs(5);
+/// A relay takes free lanes within two seconds. A spare worker of a large fleet can need almost eight.
+const HANDOVER_MAX: Duration = Duration::from_secs(10);
 const RECHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs the checks. The exit code reflects the worst finding.
@@ -111,32 +112,42 @@ async fn store(
     // Every deploy leaves some lanes without an owner for a moment, which is no fault.
     // All checks are repeated, because the stall and the counts change with the lanes.
     let deadline = Instant::now() + HANDOVER_MAX;
-    let mut read = loop {
-        let mut detector = stall::of_store(configuration, &store);
-        let read = stall::read(&mut detector, examine(&store, limits)).await?;
+    let (findings, mut stall) = loop {
+        let checks = async {
+            let findings = examine(&store, limits).await;
+            let may_be_handover = has_free_lanes(&findings) && has_live_process(&store).await;
+            (findings, may_be_handover)
+        };
 
-        let may_be_handover = has_free_lanes(&read) && has_live_relay(&store).await;
-        if !may_be_handover || Instant::now() >= deadline {
-            break read;
+        match stall::read(&mut stall::of_store(configuration, &store), checks).await? {
+            Read::Done((_, true), _) if Instant::now() < deadline => sleep(RECHECK_EVERY).await,
+            Read::Done((findings, _), stall) => break (findings, stall),
+            Read::Blocked(stall) => return Ok(Read::Blocked(stall)),
         }
-        sleep(RECHECK_EVERY).await;
     };
 
-    if let Read::Done(_, Some(stall)) = &mut read {
+    if let Some(stall) = &mut stall {
         name_targets(&store, stall).await;
     }
-    Ok(read)
+    Ok(Read::Done(findings, stall))
 }
 
-fn has_free_lanes(read: &Read<Vec<Finding>>) -> bool {
-    let Read::Done(findings, _) = read else { return false };
+fn has_free_lanes(findings: &[Finding]) -> bool {
     let lanes = findings.iter().find(|finding| finding.check == "lanes");
     lanes.is_some_and(|finding| finding.grade != Grade::Ok)
 }
 
-async fn has_live_relay(store: &Store) -> bool {
-    let Ok(activity) = store.admin().activity().await else { return false };
-    activity.relays.is_some_and(|relays| !relays.is_empty())
+/// Whether a relay or worker could take free lanes. A spare worker is not listed among the relays.
+async fn has_live_process(store: &Store) -> bool {
+    let activity = store.admin().activity().await.ok();
+    let relays = activity.and_then(|activity| activity.relays).unwrap_or_default();
+    if !relays.is_empty() {
+        return true;
+    }
+
+    // Their counts are not needed, so they stop at one.
+    let subscribers = subscribers::if_readable(store, 1).await.unwrap_or_default();
+    subscribers.iter().any(|subscriber| !subscriber.workers.is_empty())
 }
 
 /// Checks the targets if the store found no cause for a stall. Returns the name and error of the

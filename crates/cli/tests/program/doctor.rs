@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use crate::program::folder::{Folder, RunOutput, until};
 use crate::program::stores::on_each;
+use crate::program::worker::{Application, configure};
 
 /// Returns a check's grade and finding.
 fn grade(output: &RunOutput, check: &str) -> (String, String) {
@@ -66,6 +67,23 @@ fn lanes_that_pass_to_another_process_are_no_fault() {
             is(&folder.run(&["doctor", "--json"]), "lanes", "ok");
             old = new;
         }
+    });
+}
+
+#[test]
+fn lanes_that_pass_to_a_spare_worker_are_no_fault() {
+    on_each(|folder| {
+        configure(folder, "");
+        let status = || folder.run(&["status", "--json"]).json();
+        let relay = folder.start(&["relay", "--to", "stdout:"]);
+        until("the relay has every lane", || status()["lanes_leased"] == status()["lanes"]);
+
+        // It has no target, so it leaves the lanes to the relay.
+        let _billing = Application::start(folder);
+
+        relay.signal(Signal::TERM);
+        relay.wait().ok();
+        is(&folder.run(&["doctor", "--json"]), "lanes", "ok");
     });
 }
 
