@@ -2,7 +2,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>sendoff</groupId>
   <artifactId>sendoff</artifactId>
-  <version>0.1.7</version>
+  <version>0.2.0</version>
   <description>Transactional outbox, worker, inbox and barriers for JDBC and Spring Boot</description>
   <licenses>
     <license><name>MIT</name></license>
