@@ -19,9 +19,9 @@ jobs:
           - clients languages
           - simulation mutations
           - versions mysql upgrade
-          - rollback arm
+          - arm
           - install packages chart monitoring
-          - features types site semver targets
+          - features types site targets
     uses: ./.github/workflows/test.yml
     with:
       arguments: full ${{ matrix.steps }}

@@ -3,34 +3,34 @@
 /// Declares a module's aliases in that module, so that their paths do not change.
 macro_rules! aliases {
     (barrier) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::lifetime as life;
     };
     (barrier::ack) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::an_unknown_barrier_is_reported as a_barrier_that_is_not_there_is_told;
     };
     (barrier::deadline) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             a_malformed_internal_task_is_quarantined as a_malformed_errand_goes_to_quarantine,
             an_internal_task_is_not_trusted as an_errand_is_trusted_with_nothing,
         };
     };
     (barrier::nest) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::a_childs_failures_are_reported as a_childs_failures_are_told;
     };
     (barrier::probe) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::an_impossible_probe_is_reported as what_cannot_be_probed_is_told;
     };
     (barrier::read) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::why_reports_what_a_barrier_waits_for as why_tells_what_a_barrier_waits_for;
     };
     (inbox) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             concurrency as meet,
             quarantine as aside,
@@ -38,14 +38,14 @@ macro_rules! aliases {
         };
     };
     (inbox::claim) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             a_claim_has_one_holder as a_claim_is_had_by_one,
             one_of_many_concurrent_claims_succeeds as of_many_claims_at_once_one_is_had,
         };
     };
     (inbox::quarantine) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             a_delivery_quarantined_twice_is_one_entry as what_is_set_aside_again_is_one_entry,
             quarantined_deliveries_are_listed as what_is_set_aside_is_listed,
@@ -53,23 +53,23 @@ macro_rules! aliases {
         };
     };
     (publisher::limits) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::an_oversize_message_is_detected_before_the_publish as an_oversize_message_is_told_before_the_publish;
     };
     (relay::batch) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::a_flush_publishes_one_batch_oldest_first_and_reports_it as a_flush_publishes_one_batch_oldest_first_and_tells_how_it_went;
     };
     (relay::drain) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::a_short_lived_relay_sweeps_too as who_runs_now_and_then_and_briefly_sweeps_too;
     };
     (relay::modes) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::a_busy_root_does_not_starve_another as however_much_one_root_has_another_ones_message_is_among_the_next;
     };
     (step::barriers) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             a_different_answer_rolls_back_and_is_reported as an_answer_that_differs_undoes_all_and_is_told,
             a_reported_refusal_is_compared_too as a_refusal_that_was_told_is_compared_too,
@@ -77,7 +77,7 @@ macro_rules! aliases {
         };
     };
     (store) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             admin as desk,
             fetch as look,
@@ -87,18 +87,18 @@ macro_rules! aliases {
         };
     };
     (store::admin) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::a_found_message_has_its_full_status as what_is_found_is_told_in_full;
     };
     (store::backlog) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             a_row_reports_how_long_it_has_been_due as a_row_tells_how_long_it_has_been_due,
             the_backlog_matches_the_admin_stats as a_backlog_is_counted_as_the_desk_counts_it,
         };
     };
     (store::bound) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             a_fetch_is_bounded_in_bytes as a_look_is_bounded_in_bytes,
             a_fetch_is_bounded_in_rows as a_look_is_bounded_in_rows,
@@ -107,7 +107,7 @@ macro_rules! aliases {
         };
     };
     (store::claim) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             an_undecodable_row_can_be_claimed_and_quarantined as a_row_that_does_not_decode_can_be_claimed_and_set_aside,
             one_mark_takes_results_of_every_kind as one_mark_takes_verdicts_of_every_kind,
@@ -116,11 +116,11 @@ macro_rules! aliases {
         };
     };
     (store::claim_pause) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::no_pause_blocks_an_internal_task as no_pause_keeps_an_errand_back;
     };
     (store::fence) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             a_late_publish_is_recorded_and_reported as a_late_publish_is_recorded_and_told,
             a_late_result_is_fenced as a_late_verdict_is_fenced,
@@ -129,7 +129,7 @@ macro_rules! aliases {
         };
     };
     (store::fetch) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             a_fetch_changes_nothing as a_look_changes_nothing,
             a_fetch_reads_its_own_lanes_only as a_look_reads_its_own_lanes_only,
@@ -139,7 +139,7 @@ macro_rules! aliases {
         };
     };
     (store::hold) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             a_follower_sent_later_is_held_and_released as a_follower_sent_later_is_held_and_let_go,
             a_lease_releases_held_messages_without_a_blocker as held_messages_without_a_blocker_are_let_go_by_a_lease,
@@ -147,7 +147,7 @@ macro_rules! aliases {
         };
     };
     (store::pause) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             a_target_resumes_rows_up_to_its_capacity as a_target_takes_back_what_it_has_room_for,
             another_result_unparks_a_parked_row as a_parked_row_that_gets_another_verdict_is_parked_no_more,
@@ -157,7 +157,7 @@ macro_rules! aliases {
         };
     };
     (store::policy) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             a_total_order_fetch_is_in_seq_order as the_line_of_all_rows_is_in_seq_order,
             a_total_order_fetch_skips_non_blocking_failures as the_line_goes_past_what_holds_nobody,
@@ -165,21 +165,21 @@ macro_rules! aliases {
         };
     };
     (store::quick_fetch) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             a_quick_fetch_respects_the_fetch_limits as a_glance_keeps_the_bounds_of_a_look,
             a_quick_fetch_returns_the_same_ready_rows as a_glance_gives_the_ready_rows_that_a_look_gives,
         };
     };
     (store::repair) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             a_discard_releases_the_followers as a_discard_lets_the_followers_go,
             a_repair_affects_only_the_selected_messages as mending_takes_what_is_asked_for,
         };
     };
     (store::retention) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             a_discarded_message_is_not_retained as what_is_discarded_is_not_kept,
             a_publish_recorded_by_two_relays_is_retained_once as a_publish_that_two_relays_record_is_kept_one_time,
@@ -192,11 +192,11 @@ macro_rules! aliases {
         };
     };
     (store::roots) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::repeated_fetches_return_each_roots_rows_in_order as by_and_by_each_roots_rows_are_given_in_their_order;
     };
     (store::send) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             a_rolled_back_message_is_not_found as a_rolled_back_message_never_was,
             a_savepoint_rollback_undoes_only_its_own_sends as what_a_savepoint_undid_never_was_and_the_rest_is_kept,
@@ -204,7 +204,7 @@ macro_rules! aliases {
         };
     };
     (store::settle) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             a_message_is_quarantined_with_its_reason as a_quarantined_message_is_set_aside_with_its_reason,
             a_result_for_a_deleted_row_is_harmless as a_verdict_on_a_row_that_is_gone_is_harmless,
@@ -212,7 +212,7 @@ macro_rules! aliases {
         };
     };
     (store::wait) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             a_row_reports_its_attempts_and_that_it_blocks as a_row_tells_its_attempts_and_that_it_blocks,
             held_rows_do_not_fill_a_fetch as rows_that_are_held_do_not_fill_a_look,

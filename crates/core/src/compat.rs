@@ -3,7 +3,7 @@
 /// Declares a module's aliases in that module, so that their paths do not change.
 macro_rules! aliases {
     (store) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             ClaimResult as MarkVerdict, ExternalColumn as ForeignColumn, ExternalRow as ForeignRow,
             FetchRequest as Look, FetchResult as Sight, LaneCursor as LaneLook,
@@ -15,41 +15,41 @@ macro_rules! aliases {
         };
     };
     (barrier) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             BarrierAdmin as BarrierDesk, InternalTask as Errand, MemberCounts as Tally,
             TaskKind as ErrandAct, run_task as attend,
         };
     };
     (plain) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{BarrierCounts as Tallies, GroupCounts as GroupTally, repair as mend};
     };
     (consumer) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::ConsumerCounters as ConsumerTally;
     };
     (inbox) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{
             ClaimAdmin as ClaimDesk, DeliveryQuery as DeliveryLook, InboxAdmin as InboxDesk,
             QuarantineEntry as SetAside,
         };
     };
     (memory) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::MemoryCounters as MemoryTally;
     };
     (publisher) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::PublishBatch as HandOver;
     };
     (relay) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::RelayCounters as Tally;
     };
     (step) => {
-        #[cfg_attr(not(sendoff_semver), doc(hidden))]
+        #[doc(hidden)]
         pub use self::{BarrierOperation as BarrierAct, BarrierSnapshot as Standing};
     };
 }

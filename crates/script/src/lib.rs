@@ -45,5 +45,5 @@ pub use topic::{Kind, kind};
 pub use value::{Integers, json_again};
 pub use vm::{Entry, Modules, Program, Usage};
 
-#[cfg_attr(not(sendoff_semver), doc(hidden))]
+#[doc(hidden)]
 pub use self::ExternalEvent as ForeignEvent;

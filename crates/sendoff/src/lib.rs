@@ -127,7 +127,7 @@ optional! {
 }
 
 // Released paths of items that are documented elsewhere.
-#[cfg_attr(not(sendoff_semver), doc(hidden))]
+#[doc(hidden)]
 pub use {
     sendoff_brokers::*,
     sendoff_core::{lane, publisher, step, text},

@@ -13,5 +13,5 @@ pub use sendoff_core::store::{
 };
 
 // Released paths of items that are documented in `backend` and `external`.
-#[cfg_attr(not(sendoff_semver), doc(hidden))]
+#[doc(hidden)]
 pub use sendoff_core::store::*;

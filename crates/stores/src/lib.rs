@@ -66,7 +66,7 @@ pub use seen::TimedClaim;
 pub use translate::{resolve_url, translate_url};
 
 // The name released in 0.1.0.
-#[cfg_attr(not(sendoff_semver), doc(hidden))]
+#[doc(hidden)]
 pub use external::admin::{TableAdmin as TableDesk, TableQuery as TableLook};
 
 /// The built-in store drivers. Add your own with [`Registry::register`].

@@ -101,7 +101,7 @@ pub use headers::read_delivery;
 pub use publisher::NatsPublisher;
 pub use subject::{subject_of, topic_of};
 
-#[cfg_attr(not(sendoff_semver), doc(hidden))]
+#[doc(hidden)]
 pub use self::read_external as read_foreign;
 
 /// Options of a [`NatsPublisher`].

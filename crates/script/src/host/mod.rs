@@ -54,7 +54,7 @@ pub use sample::Sample;
 pub use simulator::{Simulation, Simulator};
 pub use stats::{ScriptFailure, TenantStats};
 
-#[cfg_attr(not(sendoff_semver), doc(hidden))]
+#[doc(hidden)]
 pub use self::ExternalQueue as ForeignQueue;
 
 use crate::answer::Answer;

@@ -39,5 +39,5 @@ pub use relay::{
 pub use rows::{EnvelopeRows, SOURCE};
 pub use store::{Outbox, OutboxRecord, OutboxStore, OutboxTransport, TransportError};
 
-#[cfg_attr(not(sendoff_semver), doc(hidden))]
+#[doc(hidden)]
 pub use self::OutboxRelayCounters as RelayTally;
