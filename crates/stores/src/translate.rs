@@ -218,10 +218,8 @@ fn translate_query(query: &str, is_postgres: bool) -> String {
             }
             // It may be part of a password, which must not pass for the address.
             _ if pair.contains('@') => return format!("?{query}"),
-            _ => {
-                warn_of_typo(&name);
-                continue;
-            }
+            name if resembles_address(name) => written,
+            _ => continue,
         };
         kept.push(format!("{own}={value}"));
     }
@@ -233,14 +231,10 @@ fn translate_query(query: &str, is_postgres: bool) -> String {
     if kept.is_empty() { String::new() } else { format!("?{}", kept.join("&")) }
 }
 
-/// Without one of these parameters, a command would silently use the default server or database.
-fn warn_of_typo(ignored: &str) {
-    let names = ["dbname", "database", "host", "port", "service", "socket", "user"];
-    if let Some(meant) = names.iter().find(|name| strsim::osa_distance(name, ignored) == 1) {
-        tracing::warn!(
-            "the connection string has a parameter that is ignored; did you mean `{meant}`?"
-        );
-    }
+/// Dropping a mistyped address parameter, such as `dbnme`, would select the default server or database.
+fn resembles_address(name: &str) -> bool {
+    let address_names = ["dbname", "database", "host", "port", "service", "socket", "user"];
+    address_names.iter().any(|known| strsim::osa_distance(known, name) <= 1)
 }
 
 fn normalize(text: &str) -> String {
@@ -409,6 +403,9 @@ mod tests {
                 "sslfactory=com.example.Pinning",
                 "sslidentity=a.p12",
                 "slmode=require",
+                "dbnme=shop",
+                "dbName=shop",
+                "prot=6543",
                 "sslmode=verfy",
                 "ssl=Amazon%20RDS",
                 "tls=custom",

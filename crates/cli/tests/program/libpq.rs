@@ -156,7 +156,7 @@ fn strings_variables_and_files_mean_what_they_mean_to_psql() {
     for (string, expected) in [
         ("postgres://?schema=public&pgbouncer=true&connection_limit=1&serverVersion=16", "<<postg"),
         ("pool_max_conns=5 TimeZone=UTC", "<<postg"),
-        ("dbnme=shop", "did you mean `dbname`?"),
+        ("dbnme=shop", "unsupported parameter `dbnme`"),
         ("user=scram passfile=pass require_auth=md5,scram-sha-256", "<<scram"),
         ("user=scram passfile=pass require_auth=!scram-sha-256", "method is not allowed"),
         ("require_auth=scram-sha-256 sslmode=disable", "method is not allowed"),
