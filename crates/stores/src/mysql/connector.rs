@@ -6,7 +6,7 @@
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -278,15 +278,7 @@ impl Connector {
             );
             let advice = "route all senders and relays to one node at a time; then give the URL \
                           that one address, and add single-writer=true";
-            if self.address.hosts.len() > 1 {
-                return Err(self
-                    .error(ErrorKind::Invalid, operation)
-                    .detail(detail)
-                    .advice(advice));
-            }
-            // Earlier releases accepted a URL with one host.
-            static WARNED: Once = Once::new();
-            WARNED.call_once(|| tracing::warn!("{detail}; {advice}"));
+            return Err(self.error(ErrorKind::Invalid, operation).detail(detail).advice(advice));
         }
         if search.role == Role::Primary && !server.is_writable() {
             let error = self.error(ErrorKind::ReadOnly, operation);

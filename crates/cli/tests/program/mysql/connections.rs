@@ -106,7 +106,7 @@ fn a_statement_that_timed_out_is_ended_and_a_demoted_primary_is_left() {
 }
 
 #[test]
-fn galera_gets_a_warning_until_the_url_confirms_a_single_writer() {
+fn galera_is_refused_until_the_url_confirms_a_single_writer() {
     let port = free_port().unwrap();
     let options = format!(
         "--binlog-format=ROW --innodb-autoinc-lock-mode=2 --wsrep-on=ON --wsrep-new-cluster
@@ -118,15 +118,14 @@ fn galera_gets_a_warning_until_the_url_confirms_a_single_writer() {
     let (url, folder) = (server.create_database("shop").unwrap(), Folder::new());
     let confirmed = format!("{url}?single-writer=true");
     let twice = confirmed.replace('@', &format!("@127.0.0.1:{},", server.port()));
-    let output = folder.run(&["migrate", "--store", &twice]);
-    assert!(output.code != 0 && output.err.contains("Galera"), "{output:?}");
-    assert_eq!(server.execute("shop", "SHOW TABLES").unwrap(), "");
-    for layout in ["none", "babelqueue"] {
-        let output = folder.run(&["migrate", "--store", &url, "--layout", layout]).ok();
-        assert_eq!(output.err.matches("Galera").count(), 1, "{output:?}");
+    for (store, layout) in [(&twice, "none"), (&url, "none"), (&url, "babelqueue")] {
+        let output = folder.run(&["migrate", "--store", store, "--layout", layout]);
+        assert!(output.code != 0 && output.err.contains("Galera"), "{output:?}");
+        assert!(output.err.contains("single-writer=true"), "{output:?}");
     }
+    assert_eq!(server.execute("shop", "SHOW TABLES").unwrap(), "");
 
-    assert!(!migrate(&folder, &confirmed, "").ok().err.contains("Galera"));
+    migrate(&folder, &confirmed, "").ok();
     folder.run(&["migrate", "--store", &confirmed, "--layout", "babelqueue"]).ok();
     let send = "INSERT INTO sendoff_outbox (id, source, topic) VALUES ('1', 's', 't')";
     server.execute("shop", send).unwrap();
