@@ -67,7 +67,7 @@ def test_a_worker_opens_the_same_sqlite_file_as_the_commands(case, tmp_path, mon
     check_opens(case["url"], case["opens"], case["files"])
 
 
-def test_of_two_sqlite_files_a_worker_keeps_the_relative_one_and_names_the_other(tmp_path, monkeypatch, caplog):
+def test_a_url_that_can_name_two_sqlite_files_is_refused(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    check_opens("sqlite:///HERE/shop.db", "HERE/shop.db", ["shop.db"])
-    assert expand("can also mean sqlite:/HERE/shop.db") in caplog.text
+    with pytest.raises(sendoff.SendoffError, match=expand("can mean .* or sqlite:/HERE/shop.db")):
+        check_opens("sqlite:///HERE/shop.db", "HERE/shop.db", ["shop.db"])

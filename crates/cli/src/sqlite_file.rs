@@ -5,15 +5,45 @@
 use std::path::{Path, PathBuf};
 
 use sendoff::backend::resolve_url;
+use sendoff::{Error, Result};
 
-/// Resolves a store's URL. If it can name several SQLite files, one that exists comes first, so that no
-/// command creates a second database beside the application's. Relative paths start at `folder`.
-pub(crate) fn resolve_store(given: &str, folder: &Path) -> String {
-    let url = resolve_url(given);
-    let Some(own) = url.strip_prefix("sqlite:") else { return url };
+/// The URLs that a store's setting can mean. There is always one, and there are several only for SQLite.
+#[derive(Debug, Clone)]
+pub(crate) struct StoreUrls {
+    first: String,
+    second: Option<String>,
+}
+
+impl StoreUrls {
+    /// Relative paths start at `folder`.
+    pub(crate) fn of(given: &str, folder: &Path) -> Self {
+        let url = resolve_url(given);
+        let paths = url.strip_prefix("sqlite:").map(|own| plausible_paths(given, own, folder));
+
+        let mut urls = paths.into_iter().flatten().map(|path| format!("sqlite:{path}"));
+        Self { first: urls.next().unwrap_or(url), second: urls.next() }
+    }
+
+    /// Enough to tell the kind of database.
+    pub(crate) fn first(&self) -> &str {
+        &self.first
+    }
+
+    /// The URL to open. A guess between two files could pick another database than the application's.
+    pub(crate) fn only(&self) -> Result<&str> {
+        let Some(second) = &self.second else { return Ok(&self.first) };
+
+        let detail = format!("the store's URL can mean {} or {second}", self.first);
+        Err(Error::invalid("choosing the SQLite file", detail)
+            .advice("write the store in one of these two ways"))
+    }
+}
+
+/// The files that the URL can mean on this machine. `own` is the path in Sendoff's reading.
+fn plausible_paths(given: &str, own: &str, folder: &Path) -> Vec<String> {
     let own = if own.starts_with("///") { &own[2..] } else { own };
     if own.is_empty() || own.ends_with('/') || own.starts_with(":memory:") {
-        return url;
+        return Vec::new();
     }
 
     let mut paths = vec![own.to_owned()];
@@ -23,28 +53,18 @@ pub(crate) fn resolve_store(given: &str, folder: &Path) -> String {
         }
     }
 
-    // An absolute path on a new volume keeps its meaning. Hardly anyone keeps a database in the root folder.
-    let has_own_folder = Path::new(own)
-        .parent()
-        .is_some_and(|parent| parent.is_absolute() && parent != Path::new("/") && parent.is_dir());
+    // Hardly anyone keeps a database in the root folder.
+    let is_in_root = |path: &str| Path::new(path).parent() == Some(Path::new("/"));
+    let has_folder = |path: &str| location(folder, path).parent().is_some_and(Path::is_dir);
 
-    // Without any file, the candidates are those that could be created.
     if paths.iter().any(|path| folder.join(path).is_file()) {
-        paths.retain(|path| folder.join(path).is_file() || (path == own && has_own_folder));
+        // An absolute path on a new volume has no file yet, but may well be the one that is meant.
+        let is_on_volume = own.starts_with('/') && !is_in_root(own) && has_folder(own);
+        paths.retain(|path| folder.join(path).is_file() || (path == own && is_on_volume));
     } else {
-        paths.retain(|path| location(folder, path).parent().is_some_and(Path::is_dir));
+        paths.retain(|path| has_folder(path) && (path == own || !is_in_root(path)));
     }
-
-    let Some(chosen) = paths.first() else { return url };
-    let other = if chosen == own { paths.get(1).map(String::as_str) } else { Some(own) };
-    if let Some(other) = other {
-        tracing::warn!(
-            event = "ambiguous_store",
-            "using sqlite:{chosen}, but the store's URL can also mean sqlite:{other}; write the \
-             store in one of these two ways"
-        );
-    }
-    if chosen == own { url } else { format!("sqlite:{chosen}") }
+    paths
 }
 
 /// The paths that other programs take the URL to mean. `own` is the path in Sendoff's reading.

@@ -134,12 +134,13 @@ where
 /// Returns the configured store's URL.
 pub(crate) fn named(configuration: &Configuration) -> Result<&str, Error> {
     check_table_schema(configuration)?;
-    configuration.store_url().ok_or_else(|| {
+    let urls = configuration.store_urls().ok_or_else(|| {
         Error::invalid(OPERATION, "no store is configured").advice(format!(
             "pass --store, set SENDOFF_STORE, or set `store` in {FILE_DEFAULT}; supported URLs: {}",
             store_drivers().examples()
         ))
-    })
+    })?;
+    urls.only()
 }
 
 /// Translating a URL drops the application's schema. An external table's name could then mean another table.

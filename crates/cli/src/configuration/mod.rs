@@ -22,6 +22,8 @@ use sendoff::backend::{Options, Setting};
 use sendoff::relay::{AlertSettings, Backoff, RelaySettings};
 use sendoff::{Error, Limits, Result};
 
+use crate::sqlite_file::StoreUrls;
+
 #[cfg(feature = "script")]
 pub(crate) use file::{take_settings, toml_error};
 pub(crate) use list::Item;
@@ -82,7 +84,7 @@ pub(crate) struct Configuration {
     /// Unknown `SENDOFF_*` variables.
     pub(crate) unknown_vars: Vec<String>,
     /// Resolved on first use, because that can log warnings.
-    store_url: OnceLock<String>,
+    store_urls: OnceLock<StoreUrls>,
 }
 
 impl Configuration {
@@ -141,10 +143,15 @@ impl Configuration {
             .or(setting.default)
     }
 
-    /// The store's URL. The setting may have the form that an application's driver takes.
-    pub(crate) fn store_url(&self) -> Option<&str> {
+    /// What the setting `store` can mean. It may have the form that an application's driver takes.
+    pub(crate) fn store_urls(&self) -> Option<&StoreUrls> {
         let given = self.text(&settings::STORE)?;
-        Some(self.store_url.get_or_init(|| crate::sqlite_file::resolve_store(given, Path::new(""))))
+        Some(self.store_urls.get_or_init(|| StoreUrls::of(given, Path::new(""))))
+    }
+
+    /// The store's URL, for telling its kind. `store::named` returns the one to open.
+    pub(crate) fn store_url(&self) -> Option<&str> {
+        self.store_urls().map(StoreUrls::first)
     }
 
     pub(crate) fn origin(&self, setting: &Setting) -> Origin {
@@ -170,7 +177,7 @@ impl Configuration {
             file_named: self.file_named,
             routes: RouteTable::default(),
             unknown_vars: Vec::new(),
-            store_url: self.store_url.clone(),
+            store_urls: self.store_urls.clone(),
         }
     }
 

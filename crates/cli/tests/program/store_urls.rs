@@ -112,31 +112,32 @@ fn every_command_opens_the_applications_sqlite_file() {
 }
 
 #[test]
-fn a_url_that_can_name_two_sqlite_files_gets_a_warning_with_both() {
+fn a_url_that_can_name_two_sqlite_files_is_refused_with_both() {
     let folder = Folder::new();
     let url = expand(&folder, "sqlite:///HERE/shop.db");
-    let migrate = || folder.run(&["migrate", "--store", &url]).ok().err;
-    let names_both = |log: &str| {
-        ["using sqlite:/HERE/shop.db", "mean sqlite:HERE/shop.db"]
-            .iter()
-            .all(|text| log.contains(&expand(&folder, text)))
+    let migrate = || folder.run(&["migrate", "--store", &url]);
+    let assert_refused = || {
+        let output = migrate();
+        let both = expand(&folder, "can mean sqlite:/HERE/shop.db or sqlite:HERE/shop.db");
+        assert!(output.code != 0 && output.err.contains(&both), "{output:?}");
     };
 
     // Either file could be created.
     std::fs::create_dir_all(folder.path(&expand(&folder, "HERE"))).unwrap();
-    assert!(names_both(&migrate()));
-    assert!(folder.path("shop.db").exists());
+    assert_refused();
+    assert!(!folder.path("shop.db").exists());
 
-    assert_eq!(migrate(), "");
+    create_database(&folder, "shop.db");
+    assert_eq!(migrate().ok().err, "");
 
     let other = create_database(&folder, "HERE/shop.db");
-    assert!(names_both(&migrate()));
-    assert_eq!(other.metadata().unwrap().len(), 0);
+    assert_refused();
 
-    // The absolute path keeps its meaning on a new volume.
+    // The absolute path may be on a new volume.
     std::fs::remove_file(folder.path("shop.db")).unwrap();
-    assert!(names_both(&migrate()));
-    assert!(folder.path("shop.db").exists());
+    assert_refused();
+    assert!(!folder.path("shop.db").exists());
+    assert_eq!(other.metadata().unwrap().len(), 0);
 }
 
 #[test]

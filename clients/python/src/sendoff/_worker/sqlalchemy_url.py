@@ -1,14 +1,14 @@
 """Converts a store that is written as SQLAlchemy's URL.
 
-Where `sqlite:///NAME` is ambiguous, a worker has always preferred the relative path, and a command the absolute one.
-So the client chooses the file. `sqlite_files` in `clients/vectors.json` holds it to the binary's other choices.
+In `sqlite:///NAME`, SQLAlchemy reads a relative path and the binary an absolute one. That matters if no file exists yet,
+so the client chooses the file. `sqlite_files` in `clients/vectors.json` holds it to the binary's other choices.
 """
 
 import os
 import re
 from urllib.parse import unquote
 
-from .._log import log
+from .._errors import InvalidInput
 
 
 def converted(url: str) -> str:
@@ -28,11 +28,8 @@ def _choose_file(name: str) -> str:
 
     files = [path for path in paths if os.path.exists(path)]
     if others := [path for path in files if not os.path.samefile(path, files[0])]:
-        log.warning(
-            "using sqlite:%s, but the store's URL can also mean sqlite:%s; write the store in one of these two ways",
-            files[0],
-            others[0],
-        )
+        problem = f"the store's URL can mean sqlite:{files[0]} or sqlite:{others[0]}"
+        raise InvalidInput(f"{problem}; write the store in one of these two ways")
 
     # A file that does not exist yet belongs where its folder is.
     possible = [path for path in paths if os.path.isdir(os.path.dirname(path))]

@@ -19,6 +19,7 @@ use super::resources::{Queue, Resources};
 use super::tenant::TenantTable;
 use crate::configuration::{Configuration, Value, settings, take_settings, toml_error};
 use crate::redact::masked;
+use crate::sqlite_file::StoreUrls;
 use crate::store::Store;
 
 const OPERATION: &str = "reading the host's file";
@@ -89,7 +90,7 @@ impl HostFile {
         let settings = take_settings(&known, path, &text, root.get_mut())?;
         let mut contents = Contents::deserialize(Deserializer::from(root)).map_err(malformed)?;
         let folder = path.parent().map(Path::to_path_buf).unwrap_or_default();
-        contents.db.url = crate::sqlite_file::resolve_store(&contents.db.url, &folder);
+        contents.db.url = StoreUrls::of(&contents.db.url, &folder).only()?.to_owned();
         let file = Self { folder, subject: path.display().to_string(), contents, settings };
         file.check()?;
         Ok(file)
