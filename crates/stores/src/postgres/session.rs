@@ -351,8 +351,9 @@ impl Connector {
 
     /// Whether other clients may get the server connection between our transactions.
     ///
-    /// A pooler cannot announce a backend's process id at login, so it makes one up. Its mode is
-    /// not visible to a client, so it counts as a transaction pooler unless configured otherwise.
+    /// A pooler cannot announce a backend's process id at login, so it makes one up. It counts as a
+    /// transaction pooler unless configured otherwise, because a mode that it reports need not be
+    /// that of another pooler on the way.
     async fn is_shared(&self, client: &Client, backend_pid: &str) -> bool {
         match self.options.pooler {
             Pooler::Transaction | Pooler::Prepared => true,
