@@ -153,6 +153,17 @@ impl Store {
         self.outbox.address()
     }
 
+    /// The random id that tells this outbox from every other. See [`OutboxStore::outbox_id`].
+    ///
+    /// # Errors
+    /// Database errors.
+    pub async fn outbox_id(&self) -> Result<Option<String>> {
+        match &self.deliveries {
+            Some(deliveries) => deliveries.outbox_id().await,
+            None => self.outbox.outbox_id().await,
+        }
+    }
+
     /// The outbox, as a relay uses it.
     #[must_use]
     pub fn outbox(&self) -> Arc<dyn OutboxStore> {

@@ -110,6 +110,10 @@ impl MemoryDeliveries {
 
 #[async_trait]
 impl DeliveryStore for MemoryDeliveries {
+    async fn outbox_id(&self) -> Result<Option<String>> {
+        Ok(Some(self.0.outbox_id.clone()))
+    }
+
     async fn subscribers(&self) -> Result<Subscribers> {
         Ok(self.lock()?.0.deliveries.registry())
     }

@@ -12,6 +12,7 @@ use crate::time::{Clock, Timestamp};
 
 /// The state shared by handles and transactions.
 pub(super) struct Shared {
+    pub(super) outbox_id: String,
     pub(super) state: Mutex<State>,
     pub(super) clock: Clock,
     /// How far the store's time is ahead of the clock, in microseconds.

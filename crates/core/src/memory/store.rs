@@ -93,6 +93,7 @@ impl MemoryStore {
     fn with(clock: Clock, schema: u32) -> Self {
         Self {
             shared: Arc::new(Shared {
+                outbox_id: format!("{:016x}", uuid::Uuid::now_v7().as_u64_pair().1),
                 state: Mutex::new(State::new(LANES_DEFAULT, schema)),
                 clock,
                 offset: 0.into(),

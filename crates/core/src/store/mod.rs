@@ -185,6 +185,18 @@ pub trait OutboxStore: fmt::Debug + Send + Sync + 'static {
         None
     }
 
+    /// The random id that tells this outbox from every other, or `None` if it has none. A restored
+    /// copy has the same id. The default asks [`Self::member_store`].
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn outbox_id(&self) -> Result<Option<String>> {
+        match self.member_store() {
+            Some(store) => store.outbox_id().await,
+            None => Ok(None),
+        }
+    }
+
     /// Whether a relay may poll every few milliseconds while messages flow. Return `false` if
     /// reads are billed.
     fn allows_quick_polls(&self) -> bool {

@@ -1,13 +1,13 @@
 //! The migrations, and the objects that they create.
 
 /// The version that this program needs.
-pub(super) const VERSION: u32 = 16;
+pub(super) const VERSION: u32 = 17;
 
 /// The oldest schema version whose programs can use [`VERSION`].
 pub(super) const USABLE_FROM: u32 = 2;
 
 /// Every migration is idempotent.
-pub(super) const MIGRATIONS: [(u32, &str); 16] = [
+pub(super) const MIGRATIONS: [(u32, &str); 17] = [
     (1, include_str!("migrations/0001_outbox.sql")),
     (
         2,
@@ -119,6 +119,7 @@ pub(super) const MIGRATIONS: [(u32, &str); 16] = [
             include_str!("migrations/0016_send.sql"),
         ),
     ),
+    (17, include_str!("migrations/0017_identity.sql")),
 ];
 
 /// Tables, indexes and sequences in the schema `sendoff`.
@@ -218,6 +219,7 @@ pub(super) const RELATIONS: &[&str] = &[
     "outbox_delivery_group",
     "outbox_limit",
     "outbox_limit_changed_at",
+    "outbox_identity",
 ];
 
 /// A name covers all its overloads. One that an application might use too has its argument types.

@@ -11,7 +11,7 @@ use super::sql;
 use crate::schema::{checksum, compare, too_new};
 
 /// The version that this program needs.
-pub(super) const NEEDED: u32 = 12;
+pub(super) const NEEDED: u32 = 13;
 const _: () = assert!(sql::MIGRATIONS.len() == NEEDED as usize, "one migration each version");
 
 /// Compares the file's schema with the one that this program needs.

@@ -134,7 +134,7 @@ pub(super) const NOW: &str = concat!("SELECT ", now!());
 
 // Schema.
 
-pub(super) const MIGRATIONS: [&str; 12] = [
+pub(super) const MIGRATIONS: [&str; 13] = [
     include_str!("migrations/0001_outbox.sql"),
     include_str!("migrations/0002_barrier.sql"),
     concat!(
@@ -165,6 +165,7 @@ pub(super) const MIGRATIONS: [&str; 12] = [
         "\n",
         include_str!("migrations/0012_batches.sql")
     ),
+    include_str!("migrations/0013_identity.sql"),
 ];
 
 pub(super) const VERSION_TABLE: &str = "CREATE TABLE IF NOT EXISTS sendoff_schema_version (
@@ -189,7 +190,7 @@ pub(super) const OBJECTS: &str =
     r"SELECT name FROM sqlite_schema WHERE name LIKE 'sendoff\_%' ESCAPE '\'";
 
 /// The objects that the migrations create, in display order.
-pub(super) const OBJECTS_NEEDED: [&str; 79] = [
+pub(super) const OBJECTS_NEEDED: [&str; 80] = [
     "sendoff_schema_version",
     "sendoff_outbox",
     "sendoff_outbox_ready",
@@ -269,6 +270,7 @@ pub(super) const OBJECTS_NEEDED: [&str; 79] = [
     "sendoff_outbox_delivery_group",
     "sendoff_outbox_limit",
     "sendoff_outbox_limit_changed_at",
+    "sendoff_outbox_identity",
 ];
 
 // Fetches.

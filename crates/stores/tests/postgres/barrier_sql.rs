@@ -248,7 +248,7 @@ async fn upgrades_schema_version_1_with_its_data() {
         .iter()
         .map(|row| row.get(0))
         .collect();
-    assert_eq!(versions, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]);
+    assert_eq!(versions, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17]);
     assert_eq!(store.stats().await.unwrap().pending, 1);
     let asked = plan("b").members(["a"]).build().unwrap();
     store.create_barrier(&asked).await.unwrap().unwrap();

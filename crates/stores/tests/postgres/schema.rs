@@ -26,7 +26,7 @@ async fn eight_migrations_at_once_make_one_schema() {
     let client = connect(&url).await;
     let applied: i64 =
         client.query_one("SELECT count(*) FROM sendoff.schema_version", &[]).await.unwrap().get(0);
-    assert_eq!(applied, 16);
+    assert_eq!(applied, 17);
 }
 
 #[tokio::test]
@@ -139,9 +139,9 @@ async fn failed_rows_still_block_after_an_upgrade_from_version_2() {
         .await
         .unwrap();
     let schema = store.schema().await.unwrap();
-    assert_eq!((schema.version, schema.needed, schema.state), (2, 16, SchemaState::Missing));
+    assert_eq!((schema.version, schema.needed, schema.state), (2, 17, SchemaState::Missing));
     let schema = store.migrate().await.unwrap();
-    assert_eq!((schema.version, schema.state), (16, SchemaState::Current));
+    assert_eq!((schema.version, schema.state), (17, SchemaState::Current));
     store.send_all(&[message("3", "k")]).await.unwrap();
     let rows = Owner::of(&store).await.rows(&store).await;
     assert!(matches!(rows[0].content, sendoff_core::store::Content::Blocked), "{rows:?}");

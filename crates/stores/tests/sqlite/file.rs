@@ -262,7 +262,7 @@ async fn migrate_is_idempotent_and_restores_dropped_objects() {
     let versions =
         "SELECT version || ' ' || applied_at || ' ' || checksum FROM sendoff_schema_version";
     let before = dump(versions);
-    assert_eq!(before.len(), 12);
+    assert_eq!(before.len(), 13);
     assert_eq!(fixture.store.migrate().await.unwrap().state, SchemaState::Current);
     assert_eq!(dump(versions), before);
 
@@ -313,10 +313,10 @@ async fn a_store_of_the_first_version_is_upgraded_and_keeps_its_messages() {
         )
         .unwrap();
     let schema = fixture.store.schema().await.unwrap();
-    assert_eq!((schema.version, schema.needed, schema.state), (1, 12, SchemaState::Missing));
+    assert_eq!((schema.version, schema.needed, schema.state), (1, 13, SchemaState::Missing));
     assert_eq!(fixture.store.sweep(1).await.unwrap_err().kind(), ErrorKind::SchemaMissing);
     let schema = fixture.store.migrate().await.unwrap();
-    assert_eq!((schema.version, schema.state), (12, SchemaState::Current));
+    assert_eq!((schema.version, schema.state), (13, SchemaState::Current));
     assert_eq!(ids(&fixture.rows().await), ["a"]);
 }
 

@@ -72,7 +72,7 @@ async fn a_relay_of_version_2_works_on_a_schema_of_version_4() {
             row.get(0)
         })
         .unwrap();
-    assert_eq!(version, 12);
+    assert_eq!(version, 13);
     let relay = RelayId::new();
     assert!(fixture.lease(&relay, HOUR).await.lanes.is_empty(), "the old one has the lane");
     assert_eq!(ids(&fixture.rows().await), ["2"]);

@@ -123,11 +123,11 @@ impl Database {
         self.run(&script).ok().out
     }
 
-    /// Sendoff's objects, privileges and rows, without comments and the times of migrations.
+    /// Sendoff's objects, privileges and rows, without comments, the times of migrations and the random id.
     pub(super) fn snapshot(&self) -> Vec<String> {
         let (objects, versions) = match self.kind {
             Kind::Postgres => {
-                let dump = r#"pg_dump -N public --exclude-table-data='*.schema_version' "$URL""#;
+                let dump = r#"pg_dump -N public --exclude-table-data='*.(schema_version|outbox_identity)' "$URL""#;
                 let table = "SELECT oid::regclass FROM pg_class WHERE relname = 'schema_version'";
                 (self.run(dump).ok().out, self.sql(table))
             }
@@ -143,7 +143,13 @@ impl Database {
             "SELECT version, checksum FROM {versions} ORDER BY version;
              SELECT usable_from FROM {versions} ORDER BY version DESC LIMIT 1;"
         ));
-        let noise = ["--", "\\restrict", "\\unrestrict", "INSERT INTO sendoff_schema_version"];
+        let noise = [
+            "--",
+            "\\restrict",
+            "\\unrestrict",
+            "INSERT INTO sendoff_schema_version",
+            "INSERT INTO sendoff_outbox_identity",
+        ];
         let lines = objects.lines().chain(versions.lines()).map(str::trim);
         let lines = lines
             .filter(|line| !line.is_empty() && !noise.iter().any(|start| line.starts_with(start)));
@@ -156,7 +162,7 @@ impl Database {
             .to_owned();
         for table in self.sql("SHOW TABLES LIKE 'sendoff%'").lines() {
             sql.push_str(&format!("SHOW CREATE TABLE {table};"));
-            if table != "sendoff_schema_version" {
+            if !["sendoff_schema_version", "sendoff_outbox_identity"].contains(&table) {
                 sql.push_str(&format!("SELECT * FROM {table};"));
             }
         }

@@ -2,6 +2,7 @@
 
 mod data_only;
 mod database;
+mod identity;
 mod mysql;
 mod postgres;
 mod privileges;

@@ -275,6 +275,12 @@ pub trait DeliveryStore: MemberStore + SubscriberAdmin + fmt::Debug + 'static {
         Ok(Vec::new())
     }
 
+    /// See [`OutboxStore::outbox_id`](super::OutboxStore::outbox_id).
+    #[doc(hidden)]
+    async fn outbox_id(&self) -> Result<Option<String>> {
+        Ok(None)
+    }
+
     /// The query that tells whether another connection reaches this store's database, if there is one.
     fn location_query(&self) -> Option<LocationQuery> {
         None

@@ -33,6 +33,7 @@ pub(in crate::mysql) const MIGRATIONS: &[&str] = &[
         "\n",
         include_str!("../migrations/0012_batches.sql")
     ),
+    include_str!("../migrations/0013_identity.sql"),
 ];
 
 pub(in crate::mysql) const VERSION_TABLE: &str =

@@ -167,7 +167,7 @@ GRANT SELECT (tenant, id, gone, incarnation, epoch, probe) ON sendoff.barrier TO
 /// Admits, claims and quarantines deliveries.
 pub(in crate::postgres) const CONSUMER: &str = "\
 GRANT USAGE ON SCHEMA sendoff TO sendoff_consumer;
-GRANT SELECT ON sendoff.inbox_retention, sendoff.schema_version TO sendoff_consumer;
+GRANT SELECT ON sendoff.inbox_retention, sendoff.schema_version, sendoff.outbox_identity TO sendoff_consumer;
 GRANT SELECT, INSERT, DELETE ON sendoff.inbox TO sendoff_consumer;
 GRANT INSERT ON sendoff.barrier_result TO sendoff_consumer;
 GRANT SELECT, INSERT, UPDATE, DELETE ON sendoff.inbox_claim, sendoff.inbox_quarantine

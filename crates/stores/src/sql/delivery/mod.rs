@@ -16,6 +16,7 @@ mod followers;
 mod grant;
 mod groups;
 mod history;
+mod identity;
 mod intake;
 mod limits;
 mod location;
@@ -262,6 +263,10 @@ impl DeliveryStore for Deliveries {
         let rows =
             self.query(Purpose::Inspect, |sql| application::status::call(sql, source, id)).await?;
         Ok(application::status::to_status(rows))
+    }
+
+    async fn outbox_id(&self) -> Result<Option<String>> {
+        identity::outbox_id(self).await.map(Some)
     }
 
     fn location_query(&self) -> Option<LocationQuery> {

@@ -78,6 +78,10 @@ impl OutboxStore for Unswept {
         self.0.subscribed()
     }
 
+    async fn outbox_id(&self) -> Result<Option<String>> {
+        self.0.outbox_id().await
+    }
+
     fn member_store(&self) -> Option<Arc<dyn DeliveryStore>> {
         self.0.member_store()
     }
