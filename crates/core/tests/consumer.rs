@@ -310,6 +310,21 @@ async fn messages_that_share_an_id_all_survive_quarantine_and_return_unchanged()
     assert_eq!(store.quarantined_deliveries(&page).await.unwrap(), []);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_quarantined_error_lacks_the_values_of_the_body() {
+    let (broker, step) = (Arc::new(Broker::default()), Arc::new(Rejecting::default()));
+    broker.send(Message::builder("test", "acks").body("7,early").build().unwrap());
+    let (name, store) = (ConsumerName::new("test").unwrap(), Arc::new(MemoryStore::new()));
+    let settings = ConsumerSettings::default();
+    let consumer = Consumer::new(&name, broker, store.clone(), step, settings).unwrap();
+
+    consumer.run(sleep(SECOND * 60)).await.unwrap();
+
+    let page = DeliveryQuery { rows_max: 10, ..DeliveryQuery::default() };
+    let quarantined = store.quarantined_deliveries(&page).await.unwrap();
+    assert_eq!(quarantined[0].error.as_deref(), Some("permanent: too ..."));
+}
+
 /// Unavailable until `up_at`. Records when it was called.
 #[derive(Debug)]
 struct Recovering {

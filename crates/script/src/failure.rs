@@ -4,6 +4,7 @@ use std::fmt;
 
 use sendoff_core::barrier::{Refusal, RefusalCode};
 use sendoff_core::store::{ERROR_CHARS_MAX, clean_error};
+use sendoff_core::text::without_body_values;
 use sendoff_core::{Error, ErrorKind};
 
 /// Maximum length of a script's error message.
@@ -138,6 +139,22 @@ impl ScriptError {
         let message = message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)]
             .replace(|c: char| c.is_control(), " ");
         Self { code, tenant: tenant.to_owned(), script: script.to_owned(), message }
+    }
+
+    /// Removes a body's values from an error that the script raised, since every operator can read it.
+    pub(crate) fn remove_values_of(&mut self, body: &[u8]) {
+        if self.code != Code::Raised {
+            return;
+        }
+
+        let frames_at = self.message.rfind(TRACEBACK).unwrap_or(self.message.len());
+        let (located, frames) = self.message.split_at(frames_at);
+        let raised = located
+            .strip_prefix(&format!("{}:", self.script))
+            .map_or(located, |rest| rest.trim_start_matches(|c: char| c.is_ascii_digit()));
+        let location = &located[..located.len() - raised.len()];
+
+        self.message = format!("{location}{}{frames}", without_body_values(raised, [(body, None)]));
     }
 
     /// Returns the text to store with a message. If it is too long, the traceback is what stays.

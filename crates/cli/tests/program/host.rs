@@ -236,15 +236,17 @@ fn failing_script_is_retried_then_quarantined_with_its_line() {
     let fixture = Fixture::new();
     fs::write(
         fixture.path("scripts/default.lua"),
-        "function on_queue(ctx, ev)\n  native.log('info', 'tried')\n  error('no ' .. ev.id)\nend",
+        "function on_queue(ctx, ev)\n  native.log('info', 'tried')\n  error('no ' .. ev.id .. ' ada@example.com')\nend",
     )
     .unwrap();
     let _host = fixture.start();
-    fixture.answer(&["send", "--store", "sqlite:host.db", "--topic", "acme.x", "--id", "m-1", "x"]);
+    let row = "7,ada@example.com";
+    fixture.answer(&["send", "--store", "sqlite:host.db", "--topic", "acme.x", "--id", "m-1", row]);
     fixture.wait("it is tried", || fixture.log().contains("INFO script: tried"));
     let begun = Instant::now();
     fixture.wait("it is tried again", || fixture.log().matches("INFO script: tried").count() > 1);
     assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
+    fixture.wait("the error lacks the body's value", || fixture.log().contains(":3: no m-1 ..."));
     // Fix the script while the event waits. The host reloads it.
     fs::write(
         fixture.path("scripts/default.lua"),

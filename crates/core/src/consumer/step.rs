@@ -257,6 +257,18 @@ impl HandlerError {
         self.find::<Undecodable>().is_some()
     }
 
+    /// The text to log and store. Sendoff's own errors never quote a body, so they stay whole.
+    pub(super) fn shown(&self, messages: &[Arc<Message>]) -> String {
+        let cause = self.cause();
+        let cause = cause.downcast_ref::<Permanent>().map_or(cause, Permanent::cause);
+        if cause.is::<Error>() || cause.is::<PublishError>() || cause.is::<Unpublished>() {
+            return self.to_string();
+        }
+
+        let bodies = messages.iter().map(|message| (&message.body()[..], None));
+        crate::text::without_body_values(&self.to_string(), bodies)
+    }
+
     /// Searches the causes too, because an application's own error type may wrap this one.
     fn find<E: StdError + 'static>(&self) -> Option<&E> {
         let first: &(dyn StdError + 'static) = self.cause();

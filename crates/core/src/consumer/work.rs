@@ -167,11 +167,12 @@ impl Executor {
 
         let mut messages = vec![message];
         messages.extend(work.others.iter().map(|(_, other)| Arc::clone(other)));
+        let handed_over = messages.clone();
 
         let was_disconnected = self.disconnected().remove(&work.position);
         let sink = self.sink.clone();
         let name = self.name.clone();
-        let handle = async move { sink.take(&name, &messages).await };
+        let handle = async move { sink.take(&name, &handed_over).await };
         let end = match run_within(self.timeout, ENDS_WITHIN, handle).await {
             Ok(Ok((_, 0))) => End::Closed,
             Ok(Ok((handled, count))) => End::Handled(handled, count - 1),
@@ -179,14 +180,15 @@ impl Executor {
                 self.after_store_error(work, &error, was_disconnected).await
             }
             Ok(Err(StepError::Handler(error))) if error.is_permanent() => {
-                self.send_to_quarantine(work, error.quarantine_reason(), error.to_string()).await
+                self.send_to_quarantine(work, error.quarantine_reason(), error.shown(&messages))
+                    .await
             }
             Ok(Err(StepError::Handler(error))) => {
-                let text = clean_error(&error.to_string());
+                let text = clean_error(&error.shown(&messages));
                 match (error.publish_error(), error.pause()) {
                     (Some(cause), _) => End::of_publish(text, cause),
                     (None, Some(pause)) => End::Postponed(text, pause.min(PublishClass::DELAY_MAX)),
-                    (None, None) => self.failed(work, error.to_string()).await,
+                    (None, None) => self.failed(work, text).await,
                 }
             }
             Err(error) => self.failed(work, error).await,

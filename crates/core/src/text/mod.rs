@@ -2,11 +2,14 @@
 //!
 //! Message bodies are converted only if the user asks for that.
 
+mod body_values;
+mod body_words;
 mod count;
 mod encoding;
 mod escape;
 mod lines;
 
+pub use body_values::without_body_values;
 pub use count::{counted, grouped, plural};
 pub use encoding::{BYTE_ORDER_MARK, decode};
 pub use escape::{escape, escape_json, is_unprintable};

@@ -27,6 +27,16 @@ use crate::topic::{self, Kind};
 use crate::turns::Turns;
 use crate::vm::{Entry, Program};
 
+fn without_values<T>(
+    mut result: Result<T, Failed>,
+    message: Option<&Message>,
+) -> Result<T, Failed> {
+    if let (Err(failed), Some(message)) = (&mut result, message) {
+        failed.error.remove_values_of(message.body());
+    }
+    result
+}
+
 /// One tenant's message handler.
 pub(super) struct Handler {
     pub(super) tenant: Arc<Tenant>,
@@ -90,7 +100,7 @@ impl Handler {
             }
             None => return self.invoke(runner, DEFAULT, Entry::Queue, event, message).await,
         };
-        let name = self.route(runner, router, event.clone()).await?;
+        let name = self.route(runner, router, event.clone(), message).await?;
         self.invoke(runner, &name, Entry::Queue, event, message).await
     }
 
@@ -99,11 +109,11 @@ impl Handler {
         runner: &Runner,
         router: Arc<Program>,
         event: Event,
+        message: &Message,
     ) -> Result<String, PublishError> {
         let call = self.call(router, Entry::Route, event, None);
-        let drafted = self
-            .record_stats(runner, runner.draft(&call, Vec::new()).await)
-            .map_err(|f| self.failed(&f))?;
+        let drafted = without_values(runner.draft(&call, Vec::new()).await, Some(message));
+        let drafted = self.record_stats(runner, drafted).map_err(|f| self.failed(&f))?;
         self.log(ROUTER, &drafted.logs);
         drafted.routed().map_err(PublishError::permanent)
     }
@@ -169,7 +179,7 @@ impl Handler {
     ) -> Result<Ran, PublishError> {
         let name = program.name().to_owned();
         let call = self.call(program, entry, event, message);
-        match self.record_stats(runner, runner.run(&call).await) {
+        match self.record_stats(runner, without_values(runner.run(&call).await, message)) {
             // A duplicate was already logged when it was first applied.
             Ok(ran) if ran.repeated => Ok(ran),
             Ok(ran) => {

@@ -2,17 +2,9 @@
 
 use crate::message::Message;
 use crate::store::task_name;
+use crate::text::without_body_values;
 
 const CAUSED_BY: &str = "; caused by ";
-/// More than a stored error holds.
-const LINE_BYTES_MAX: usize = 2 << 10;
-/// Only the start of a large body is searched, so that a failure stays cheap.
-const BODY_BYTES_MAX: usize = 256 << 10;
-/// Shorter strings and numbers appear in errors by chance, as an HTTP status does.
-const STRING_BYTES_MIN: usize = 3;
-const NUMBER_BYTES_MIN: usize = 4;
-/// An error may show only the start of a long value. This much of the start identifies the value.
-const START_BYTES: usize = 24;
 /// What is quoted after one of these words is a name, not a value.
 const NAMING: [&str; 11] = [
     "class",
@@ -54,70 +46,11 @@ fn without_values_but_names<'a>(
 ) -> String {
     let line =
         Vec::from_iter(first_line(error).split(CAUSED_BY).map(without_quoted)).join(CAUSED_BY);
-    let line = &line[..line.floor_char_boundary(LINE_BYTES_MAX)];
-    let mut is_value = vec![false; line.len()];
-    for (body, name) in bodies {
-        let body = String::from_utf8_lossy(&body[..body.len().min(BODY_BYTES_MAX)]);
-        for_each_value(&body, &mut |value| {
-            if Some(value) != name {
-                mark(line, first_line(value).trim_end(), &mut is_value);
-            }
-        });
-    }
-    let mut shown = String::new();
-    for (at, character) in line.char_indices() {
-        if !is_value[at] {
-            shown.push(character);
-        } else if at == 0 || !is_value[at - 1] {
-            shown.push_str("...");
-        }
-    }
-    shown
+    without_body_values(&line, bodies)
 }
 
 fn first_line(text: &str) -> &str {
     text.trim_start().lines().next().unwrap_or_default()
-}
-
-/// Visits the whole body, and then its JSON strings and numbers. The names of fields are not values.
-/// The body may have been cut, so it is not parsed as a whole.
-fn for_each_value(body: &str, visit: &mut dyn FnMut(&str)) {
-    visit(body);
-    let mut rest = body;
-    while let Some(at) = rest.find(|c: char| c == '"' || c.is_ascii_digit()) {
-        rest = &rest[at..];
-        if rest.starts_with('"') {
-            let mut strings = serde_json::Deserializer::from_str(rest).into_iter::<String>();
-            let Some(Ok(text)) = strings.next() else { return visit(&rest[1..]) };
-            rest = &rest[strings.byte_offset()..];
-            if !rest.trim_start().starts_with(':') {
-                visit(&text);
-            }
-        } else {
-            let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-            if end >= NUMBER_BYTES_MIN {
-                visit(&rest[..end]);
-            }
-            rest = &rest[end..];
-        }
-    }
-}
-
-/// Marks the bytes of `line` that repeat `value`, unless they are only a part of a longer word.
-fn mark(line: &str, value: &str, is_value: &mut [bool]) {
-    if value.len() < STRING_BYTES_MIN {
-        return;
-    }
-    let splits_word = |at: usize| {
-        let is_word = |at: usize| line.as_bytes().get(at).is_some_and(u8::is_ascii_alphanumeric);
-        at > 0 && is_word(at - 1) && is_word(at)
-    };
-    for (at, _) in line.match_indices(&value[..value.ceil_char_boundary(START_BYTES)]) {
-        let length = line[at..].bytes().zip(value.bytes()).take_while(|(a, b)| a == b).count();
-        if length >= START_BYTES || !(splits_word(at) || splits_word(at + length)) {
-            is_value[at..at + length].fill(true);
-        }
-    }
 }
 
 /// A value may itself contain quotes, so this drops everything from the first value to the last
@@ -187,8 +120,37 @@ mod tests {
     }
 
     #[test]
+    fn values_are_dropped_and_field_names_stay_in_any_format() {
+        for body in [
+            &b"7,ada@example.com,Li Wei,404"[..],
+            b"\"7\";ada@example.com;\"Li Wei\"\r\n",
+            b"<user name='Li Wei'><email>ada&#64;example.com</email></user>",
+            b"email=ada%40example.com&name=Li+Wei",
+            b"Thanks for the order, Li Wei <ada@example.com>.",
+            b"N1*Li Wei*EM*ada@example.com~",
+            b"\x0a\x0fada@example.comB\x06Li WeiJ\x00",
+            br#"{"email": "Ada <ada@example.com>", "name": "Li Wei"}"#,
+        ] {
+            assert_eq!(
+                without_values("404 for the email ada@example.com of name Li Wei.", [body]),
+                "404 for the email ... of name ....",
+                "{}",
+                body.escape_ascii()
+            );
+        }
+    }
+
+    #[test]
+    fn values_are_dropped_in_other_scripts_and_encodings() {
+        assert_eq!(without_values("找不到张三", ["7,张三".as_bytes()]), "找不到...");
+        assert_eq!(without_values("no Müller here", [&b"7,M\xfcller"[..]]), "no ... here");
+        assert_eq!(without_values("no ada", [&b"\xff\xfe7\0,\0a\0d\0a\0"[..]]), "no ...");
+        assert_eq!(without_values("no adapter for ada", [&b"7,adapt"[..]]), "no adapter for ada");
+    }
+
+    #[test]
     fn only_the_start_of_a_large_body_is_searched() {
-        for (padding, expected) in [(BODY_BYTES_MAX - 7, "no ..."), (BODY_BYTES_MAX, "no ada")] {
+        for (padding, expected) in [((256 << 10) - 7, "no ..."), (256 << 10, "no ada")] {
             let body = format!(r#"[{}"ada"]"#, " ".repeat(padding));
             assert_eq!(without_values("no ada", [body.as_bytes()]), expected);
         }

@@ -140,7 +140,9 @@ async fn look_up(bucket: &S3, key: &str) -> Result<Lookup> {
 
 fn reject(key: &str, error: &Error) -> Action {
     let key = shortened(key);
-    Action::Reject(HandlerError::permanent(format!("{error}; the key is {key:?}")))
+    // Operators need the key, which a consumer would remove from an error of another type.
+    let error = sendoff_core::PublishError::permanent(format!("{error}; the key is {key:?}"));
+    Action::Reject(HandlerError::permanent(error))
 }
 
 async fn raise(

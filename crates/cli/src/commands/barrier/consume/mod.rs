@@ -96,7 +96,10 @@ struct AckStep {
 #[async_trait]
 impl Step for AckStep {
     async fn handle(&self, _: &ConsumerName, message: &Message) -> Result<Handled, StepError> {
-        let quarantine = |why: String| StepError::Handler(HandlerError::permanent(why));
+        // Operators need the barrier's id, which a consumer would remove from an error of another type.
+        let quarantine = |why: String| {
+            StepError::Handler(HandlerError::permanent(sendoff::PublishError::permanent(why)))
+        };
         let request = Request::parse(&self.tenant, message.body()).map_err(quarantine)?;
         let refusal = match self.batcher.apply(request).await.map_err(StepError::Store)? {
             MemberAnswer::Resolved => return Ok(Handled::First),
