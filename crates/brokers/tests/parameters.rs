@@ -63,7 +63,7 @@ fn example(name: &str, pem: &str) -> String {
         }
         _ if name.contains('=') => return name.to_owned(),
         "ca" | "credentials" | "nkey" => pem,
-        "create" | "discover" | "shared" | "tls_first" => "true",
+        "check_durability" | "create" | "discover" | "shared" | "tls_first" => "true",
         "check.crcs" | "enable.idempotence" | "produce.offset.report" => "true",
         "ack_wait" | "connect_timeout" => "1s",
         "acks" | "request.required.acks" => "all",

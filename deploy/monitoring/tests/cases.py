@@ -129,7 +129,7 @@ def quarantine(outbox: Outbox) -> Steps:
 @fires("InboxQuarantine")
 def inbox_quarantine(outbox: Outbox) -> Steps:
     port, log = free_port(), outbox.folder / "log"
-    spawn(outbox.stack, log, "redis-server", "--bind", "127.0.0.1", "--port", str(port))
+    spawn(outbox.stack, log, "redis-server", "--bind", "127.0.0.1", "--port", str(port), "--appendonly", "yes")
     wait_until("Redis is ready", lambda: "Ready to accept" in outbox.log())
     stream = f"redis://127.0.0.1:{port}?stream=orders"
     outbox.start("sendoff", "relay", "--to", stream, scraped=True)

@@ -19,7 +19,7 @@ pub(super) const EXAMPLE: &str = "redis://127.0.0.1:6379";
 const NAME_BYTES_MAX: usize = 240;
 
 pub(super) const PARAMETERS: &[Usage] = &[
-    Usage::publishing_only(&["maxlen", "wait_replicas", "max_bytes"]),
+    Usage::publishing_only(&["maxlen", "wait_replicas", "check_durability", "max_bytes"]),
     Usage::consuming_only(&["group", "ack_wait", "id_header", "key_header"]),
 ];
 
@@ -36,6 +36,7 @@ pub(super) struct Address {
     /// The one stream or list for all topics.
     pub(super) key: Option<String>,
     pub(super) wait_replicas: u16,
+    pub(super) checks_durability: bool,
     pub(super) max_bytes: Option<NonZeroUsize>,
     pub(super) group: Option<String>,
     pub(super) naming: Naming,
@@ -112,6 +113,7 @@ impl Address {
             layout,
             key: name(parameters, key)?,
             wait_replicas: parameters.parse("wait_replicas")?.unwrap_or(0),
+            checks_durability: parameters.parse("check_durability")?.unwrap_or(true),
             max_bytes: parameters.parse("max_bytes")?,
             group: name(parameters, "group")?,
             naming: Naming::take(parameters)?,

@@ -1,48 +1,36 @@
 //! `sendoff doctor`: finds settings under which Redis loses acknowledged messages.
 
-use std::collections::HashMap;
-
 use redis::cmd;
 use sendoff_core::store::Finding;
 use sendoff_core::text::counted;
 
 use super::address::{Address, Layout};
 use super::connection::Connection;
+use super::settings::Settings;
 use super::writer::Writer;
 
-/// Values from `INFO` and `CONFIG GET`, either of which may be denied.
-struct Server(HashMap<String, String>);
-
-impl Server {
-    async fn read(connection: &Connection) -> Self {
-        let config = connection.config(&["appendfsync", "no-appendfsync-on-rewrite"]).await;
-        let info: String = connection.query(&cmd("INFO")).await.unwrap_or_default();
-        let info = info.lines().filter_map(|line| line.split_once(':'));
-        let info = info.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        Self(info.chain(config.unwrap_or_default()).collect())
-    }
-
-    fn text(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
-    }
-
-    fn number(&self, name: &str) -> Option<u64> {
-        self.text(name)?.parse().ok()
-    }
-}
-
-type Check = fn(&'static str, &Server, &Address) -> Option<Finding>;
+type Check = fn(&'static str, &Settings, &Address) -> Option<Finding>;
 const CHECKS: [(&str, Check); 3] =
     [("persistence", persistence), ("eviction", eviction), ("replication", replication)];
 
 pub(super) async fn examine(writer: &Writer) -> Vec<Finding> {
     let address = writer.address();
-    let connection = match writer.connect().await {
-        Ok(connection) => connection,
+    let connected = writer.connect().await;
+    let read = match connected {
+        Ok(connection) => Settings::read(&connection).await.map(|server| (connection, server)),
+        Err(failure) => Err(failure),
+    };
+    let (connection, server) = match read {
+        Ok(read) => read,
         Err(failure) => return vec![Finding::failure("target", failure.detail, failure.advice)],
     };
-    let server = Server::read(&connection).await;
+
     let mut findings = vec![target(&connection, address).await];
+    if let Err(refusal) = server.check_durability(address) {
+        findings.push(Finding::failure("persistence", refusal.detail, refusal.advice));
+        return findings;
+    }
+
     findings.extend(CHECKS.map(|(name, check)| {
         check(name, &server, address).unwrap_or_else(|| {
             let next = "use a user with INFO and CONFIG GET, or check the provider's settings";
@@ -73,14 +61,9 @@ async fn target(connection: &Connection, address: &Address) -> Finding {
     Finding::ok("target", format!("connected to the primary of {address}"))
 }
 
-fn persistence(check: &'static str, server: &Server, _: &Address) -> Option<Finding> {
-    if server.number("aof_enabled")? == 0 {
-        let found = "appendonly is off: a crash loses all messages since the last snapshot";
-        return Some(Finding::warning(
-            check,
-            found,
-            "set `appendonly yes` and `appendfsync always`",
-        ));
+fn persistence(check: &'static str, server: &Settings, _: &Address) -> Option<Finding> {
+    if !server.has_append_only_file()? {
+        return Some(Finding::ok(check, "appendonly is off, which the URL accepts"));
     }
     let (setting, next) = match server.text("appendfsync")? {
         "always" if server.text("no-appendfsync-on-rewrite") == Some("yes") => {
@@ -93,22 +76,20 @@ fn persistence(check: &'static str, server: &Server, _: &Address) -> Option<Find
     Some(Finding::warning(check, found, next))
 }
 
-fn eviction(check: &'static str, server: &Server, _: &Address) -> Option<Finding> {
-    let (policy, max) = (server.text("maxmemory_policy")?, server.number("maxmemory")?);
+fn eviction(check: &'static str, server: &Settings, _: &Address) -> Option<Finding> {
+    let (policy, max) = (server.eviction_policy()?, server.number("maxmemory")?);
     let used = server.number("used_memory")?;
-    Some(if policy.starts_with("allkeys") {
-        let found =
-            format!("maxmemory-policy is {policy}: at maxmemory, whole streams are deleted");
-        Finding::warning(check, found, "set `maxmemory-policy noeviction`")
+    Some(if server.evicts_streams() {
+        Finding::ok(check, format!("maxmemory-policy is {policy}, which the URL accepts"))
     } else if max > 0 && used > max - max / 10 {
         let found = format!("{used} of {max} bytes are in use: at maxmemory, publishing stops");
         Finding::warning(check, found, "trim streams or raise maxmemory")
     } else {
-        Finding::ok(check, format!("maxmemory-policy {policy} keeps streams that have no expiry"))
+        Finding::ok(check, "streams without an expiry are never evicted")
     })
 }
 
-fn replication(check: &'static str, server: &Server, address: &Address) -> Option<Finding> {
+fn replication(check: &'static str, server: &Settings, address: &Address) -> Option<Finding> {
     let (replicas, awaited) = (server.number("connected_slaves")?, address.wait_replicas);
     let found = format!("publishes wait for {awaited} of {}", counted(replicas, "replica"));
     let can_fail_over = replicas > 0 || address.sentinel.is_some() || address.endpoints.len() > 1;

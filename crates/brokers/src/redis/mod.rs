@@ -15,6 +15,7 @@ mod entry;
 mod job;
 mod publisher;
 mod reply;
+mod settings;
 mod writer;
 
 pub use consume::RedisSubscription;

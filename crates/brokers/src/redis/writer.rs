@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -11,6 +12,7 @@ use sendoff_core::publisher::PublishClass;
 use sendoff_core::text::counted;
 use sendoff_core::{ErrorKind, Message, PublishError};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use super::address::Address;
 use super::connection::Connection;
@@ -18,6 +20,7 @@ use super::connector::Connector;
 use super::entry;
 use super::job::{Content, Job};
 use super::reply::{self, Failure};
+use super::settings::Settings;
 
 pub(super) const IN_FLIGHT_MAX: usize = 4_096;
 /// Enough to encode one pipeline while the server executes another.
@@ -31,6 +34,8 @@ const BUFFER_RESERVE: usize = 64 << 10;
 const REPLICA_WAIT_MS: u32 = 2_000;
 /// Smaller pipelines reach the server in one read, so a transaction would save no sync.
 const TRANSACTION_MIN: usize = 32;
+/// `CONFIG SET` can end the server's durability while a connection is open.
+const DURABILITY_CHECK_EVERY: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct Writer {
@@ -85,6 +90,19 @@ impl Writer {
         Ok(connection)
     }
 
+    /// Returns the open connection or a new one, if the server keeps what it confirms.
+    async fn checked(&self, open: Option<Arc<Connection>>) -> Result<Arc<Connection>, Failure> {
+        let connection = match open {
+            Some(connection) => connection,
+            None => Arc::new(self.connect().await?),
+        };
+
+        if self.address().checks_durability {
+            Settings::read(&connection).await?.check_durability(self.address())?;
+        }
+        Ok(connection)
+    }
+
     fn wait_command(&self) -> Option<Cmd> {
         let replicas = self.address().wait_replicas;
         (replicas > 0).then(|| redis::cmd("WAIT").arg(replicas).arg(REPLICA_WAIT_MS).clone())
@@ -103,6 +121,7 @@ impl Writer {
     pub(super) async fn run(self: Arc<Self>, mut queue: mpsc::Receiver<Vec<Job>>) {
         let (mut current, mut in_flight) = (None::<Arc<Connection>>, FuturesUnordered::new());
         let mut waiting = VecDeque::new();
+        let mut checked_at = Instant::now();
         loop {
             let (mut batches, has_room) = (Vec::new(), in_flight.len() < PIPELINES_MAX);
             tokio::select! {
@@ -113,9 +132,11 @@ impl Writer {
                     if has_room => if count == 0 { return },
             }
             waiting.extend(batches.into_iter().flatten());
-            if !current.as_ref().is_some_and(|connection| connection.is_open()) {
+            let is_open = current.as_ref().is_some_and(|connection| connection.is_open());
+            if !is_open || checked_at.elapsed() >= DURABILITY_CHECK_EVERY {
                 while in_flight.next().await.is_some() {}
-                let connected = self.connect().await.map(Arc::new);
+                let connected = self.checked(current.take().filter(|open| open.is_open())).await;
+                checked_at = Instant::now();
                 current = connected
                     .inspect_err(|why| {
                         fail(

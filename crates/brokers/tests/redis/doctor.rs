@@ -25,15 +25,15 @@ async fn expect_only(url: &str, start: &str) {
 #[tokio::test]
 async fn each_setting_that_loses_messages_is_reported() {
     for (line, start) in [
-        ("appendonly no", "persistence: appendonly is off"),
-        ("appendfsync everysec", "persistence: appendfsync is everysec"),
-        ("no-appendfsync-on-rewrite yes", "persistence: no-appendfsync"),
-        ("rename-command CONFIG \"\"", "persistence: not checked"),
-        ("maxmemory-policy allkeys-lru", "eviction: maxmemory-policy"),
-        ("maxmemory 1", "eviction"),
+        ("appendonly no", "Failure persistence: Redis has no append-only file"),
+        ("appendfsync everysec", "Warning persistence: appendfsync is everysec"),
+        ("no-appendfsync-on-rewrite yes", "Warning persistence: no-appendfsync"),
+        ("rename-command CONFIG \"\"", "Warning persistence: not checked"),
+        ("maxmemory 1gb\nmaxmemory-policy allkeys-lru", "Failure persistence: Redis deletes"),
+        ("maxmemory 1", "Warning eviction"),
     ] {
         let server = Redis::start_with(&[line]).unwrap();
-        expect_only(&server.url(), &format!("Warning {start}")).await;
+        expect_only(&server.url(), start).await;
     }
 }
 

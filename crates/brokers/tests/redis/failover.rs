@@ -17,7 +17,7 @@ pub(super) async fn replica_of(primary: &Redis) -> Redis {
 }
 
 /// Publishes as a relay does, and asserts that no failure uses an attempt.
-async fn deliver(publisher: &RedisPublisher, id: &str) {
+pub(super) async fn deliver(publisher: &RedisPublisher, id: &str) {
     until(async || {
         let result = publisher.publish(&message("t", id)).await;
         result.inspect_err(|e| assert!(matches!(e.class(), Lost | Unreachable), "{e}")).is_ok()
@@ -42,7 +42,7 @@ async fn a_host_list_follows_the_primary() {
     run(&new, "REPLICAOF NO ONE");
     run(&old, &format!("REPLICAOF 127.0.0.1 {}", new.port()));
     expect_outage(&publisher, "READONLY").await;
-    publisher.publish(&message("t", 2)).await.unwrap();
+    deliver(&publisher, "2").await;
     assert_eq!(bodies(&new, "t"), ["1", "2"]);
 }
 

@@ -5,6 +5,7 @@
 mod babelqueue;
 mod consume;
 mod doctor;
+mod durability;
 mod failover;
 mod publish;
 mod security;

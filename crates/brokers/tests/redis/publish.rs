@@ -57,7 +57,7 @@ async fn an_unusable_key_holds_back_only_its_topic() {
         ("SET bad 1", "WRONGTYPE"),
         ("ACL SETUSER default resetkeys ~good", "NOPERM"),
         ("ACL SETUSER default resetkeys ~good -multi", "NOPERM"),
-        ("ACL SETUSER default resetkeys ~good -@all +xadd +xlen", "NOPERM"),
+        ("ACL SETUSER default resetkeys ~good -@all +xadd +xlen +info", "NOPERM"),
     ] {
         let server = Redis::start().unwrap();
         run(&server, setup);

@@ -18,7 +18,7 @@ async fn expect_round_trip(url: &str) {
 
 #[tokio::test]
 async fn only_the_right_password_is_accepted() {
-    let user = "user app on >hush@ ~t +@stream +eval +exists";
+    let user = "user app on >hush@ ~t +@stream +eval +exists +info";
     let server = Redis::start_with(&["requirepass hush", user]).unwrap();
     let url = |login: &str| format!("redis://{login}127.0.0.1:{}?stream=t", server.port());
     for wrong in ["", ":hush2@", "app:hush@"] {
