@@ -135,7 +135,7 @@ mod tests {
         let nats = Target::parse("nats://me:hush@127.0.0.1:1/S").unwrap();
         assert_eq!(nats.address(), "nats://127.0.0.1:1/S");
         let webhook = Target::parse("http://me:hush@127.0.0.1:1/a?hush").unwrap();
-        assert_eq!(webhook.address(), "http://127.0.0.1:1/a?***");
+        assert_eq!(webhook.address(), "http://127.0.0.1:1/***d3b4a9");
         let sqs = Target::parse("sqs://eu-central-1/orders").unwrap();
         assert_eq!(sqs.address(), "sqs://eu-central-1/orders");
         let read = Target::read("nats://me:hush@127.0.0.1:1/S").unwrap();

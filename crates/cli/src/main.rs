@@ -29,6 +29,7 @@ mod members;
 mod output;
 mod redact;
 mod secret;
+mod shared_credentials;
 mod site;
 mod sqlite_file;
 mod stall;

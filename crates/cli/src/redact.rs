@@ -126,8 +126,8 @@ mod tests {
             ("nats://secret@a:1,nats://secret@b:2/S", "nats://***@b:2/S"),
             ("host=h password=secret dbname=d", "host=h password=***"),
             ("sqlite:shop.db", "sqlite:shop.db"),
-            ("https://u:secret@h/a?secret", "https://h/a?***"),
-            ("https://h/hooks/secretsecretsecret01234", "https://h/hooks/***"),
+            ("https://u:secret@h/a?secret", "https://h/***05d0eb"),
+            ("https://h/hooks/secret", "https://h/***a04b11"),
             ("https:u:secret@h", "***"),
         ] {
             assert_eq!(masked(url), shown);

@@ -8,6 +8,7 @@ use sendoff::{Error, ErrorKind, Subscriber, TargetDriver, target_drivers};
 
 use crate::configuration::{Configuration, FILE_DEFAULT, Origin, settings};
 use crate::exit::{Exit, Failure};
+use crate::shared_credentials;
 
 const OPERATION: &str = "opening the target";
 
@@ -73,12 +74,16 @@ impl Targets {
 /// Opens the targets of the file's routes.
 fn routes(configuration: &Configuration) -> Result<RoutesBuilder, Failure> {
     let (table, mut routes) = (configuration.routes(), Routes::builder());
+    let mut refused = shared_credentials::find(configuration);
     for target in &table.targets {
         let own = configuration.of_target(target);
         let url = own.text(&settings::TO).unwrap_or_default();
-        let (publisher, _) = open(&own, url).map_err(|error| {
+        let (mut publisher, _) = open(&own, url).map_err(|error| {
             unusable(error.subject(format!("{}, target `{}`", target.origin, target.name)))
         })?;
+        if let Some(refusal) = refused.remove(target.name.as_str()) {
+            publisher = Arc::new(refusal);
+        }
         routes = routes.target_with(&target.name, publisher, configuration.policy_of(target)?);
     }
     for rule in &table.routes {

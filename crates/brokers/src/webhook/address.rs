@@ -8,6 +8,7 @@ use hyper::Uri;
 use hyper::header::{HeaderValue, InvalidHeaderValue};
 use hyper::http::uri::InvalidUri;
 use sendoff_core::{Error, Result};
+use sha2::{Digest, Sha256};
 use url::{Position, Url};
 
 use crate::percent;
@@ -16,7 +17,7 @@ const EXAMPLE: &str = "example: https://shop.example/hooks/orders";
 
 /// A webhook's URL.
 ///
-/// `Display` and `Debug` redact the user, password, query and path segments that look like tokens.
+/// `Display` and `Debug` show only its origin, and a short hash of its path and query.
 #[derive(Clone, PartialEq, Eq)]
 pub struct WebhookAddress {
     url: Url,
@@ -29,7 +30,7 @@ impl WebhookAddress {
     /// ```
     /// use sendoff_brokers::webhook::WebhookAddress;
     /// let address = WebhookAddress::parse("https://me:hush@shop.example/hooks?key=hush")?;
-    /// assert_eq!(address.to_string(), "https://shop.example/hooks?***");
+    /// assert_eq!(address.to_string(), "https://shop.example/***17fdad");
     /// # Ok::<(), sendoff_core::Error>(())
     /// ```
     ///
@@ -103,29 +104,22 @@ pub(super) fn host_and_port(url: &Url) -> std::result::Result<HeaderValue, Inval
     HeaderValue::try_from(&url[Position::BeforeHost..Position::AfterPort])
 }
 
-/// Formats a URL for logs and errors, redacting anything that may be a secret.
+/// Formats a URL for logs and errors. Any part of a path or query may be a secret, so a hash replaces
+/// them. It tells two webhooks apart, and is too short to reveal a random token.
 pub(super) fn shown(url: &Url) -> String {
-    let mut text = origin(url);
-    for segment in url.path().split('/').skip(1) {
-        text.push('/');
-        text.push_str(if looks_like_a_token(segment) { "***" } else { segment });
+    const HASH_BYTES: usize = 3;
+
+    match &url[Position::BeforePath..Position::AfterQuery] {
+        "/" => format!("{}/", origin(url)),
+        hidden => {
+            format!("{}/***{}", origin(url), hex::encode(&Sha256::digest(hidden)[..HASH_BYTES]))
+        }
     }
-    if url.query().is_some() {
-        text.push_str("?***");
-    }
-    text
 }
 
 /// Scheme, host and port.
 pub(super) fn origin(url: &Url) -> String {
     url.origin().ascii_serialization()
-}
-
-fn looks_like_a_token(segment: &str) -> bool {
-    const TOKEN_BYTES_MIN: usize = 20;
-    segment.len() >= TOKEN_BYTES_MIN
-        && segment.contains(|c: char| c.is_ascii_digit())
-        && segment.contains(|c: char| c.is_ascii_alphabetic())
 }
 
 impl fmt::Display for WebhookAddress {
@@ -155,14 +149,14 @@ mod tests {
     fn an_address_is_shown_without_its_secrets() {
         for (url, shown) in [
             ("https://h", "https://h/"),
-            ("http://h:80/a", "http://h/a"),
-            ("https://h:8443/a/b", "https://h:8443/a/b"),
-            ("https://me:hush@h/a?key=hush#".trim_end_matches('#'), "https://h/a?***"),
+            ("http://h:80/a", "http://h/***6a50dc"),
+            ("https://h:8443/a/b", "https://h:8443/***662b7b"),
+            ("https://me:hush@h/a?key=hush", "https://h/***d82419"),
             ("https://hush@h/", "https://h/"),
-            ("https://h/services/T0HUSH/xhushhush0123456789xx", "https://h/services/T0HUSH/***"),
-            ("http://[::1]:8080/a", "http://[::1]:8080/a"),
-            ("http://0x7f.1/a", "http://127.0.0.1/a"),
-            ("https://h/a%20b", "https://h/a%20b"),
+            ("https://h/hush", "https://h/***1eba81"),
+            ("https://h?hush", "https://h/***53f2df"),
+            ("http://[::1]:8080/", "http://[::1]:8080/"),
+            ("http://0x7f.1/", "http://127.0.0.1/"),
         ] {
             let address = WebhookAddress::parse(url).unwrap();
             assert_eq!(address.to_string(), shown);
@@ -222,7 +216,8 @@ mod tests {
             let encode = |text: &str| crate::percent::encode(text, |c| !c.is_ascii_alphanumeric()).into_owned();
             let url = format!("https://{}Q9:{}Q9@h/p?{}Q9", encode(&user), encode(&password), encode(&query));
             if let Ok(address) = WebhookAddress::parse(&url) {
-                prop_assert_eq!(address.to_string(), "https://h/p?***");
+                let shown = address.to_string();
+                prop_assert!(shown.starts_with("https://h/***") && !shown.contains("Q9"), "{}", shown);
             }
         }
     }

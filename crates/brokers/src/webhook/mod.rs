@@ -4,8 +4,7 @@
 //!
 //! `https://[user:password@]host[:port]/path[?query]`, or `http://`. Settings go in
 //! [`WebhookOptions`], not the URL. The user and password are sent as Basic authentication. Logs
-//! and errors redact them, the query, and path segments that look like tokens (20 or more
-//! characters, with letters and digits).
+//! and errors show only the origin, and a short hash of the path and query.
 //!
 //! # Request
 //!

@@ -73,7 +73,7 @@ impl WebhookPublisher {
     ///     ..WebhookOptions::default()
     /// };
     /// let publisher = WebhookPublisher::new("http://127.0.0.1:8080/hooks", options)?;
-    /// assert_eq!(publisher.address(), "http://127.0.0.1:8080/hooks");
+    /// assert_eq!(publisher.address(), "http://127.0.0.1:8080/***435632");
     /// # Ok::<(), sendoff_core::Error>(())
     /// ```
     ///

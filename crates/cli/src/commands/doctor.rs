@@ -233,7 +233,13 @@ async fn targets(configuration: &Configuration) -> Result<Vec<(String, Finding)>
         return Ok(findings.map(|finding| (TARGET_DEFAULT.to_owned(), finding)).collect());
     }
     let mut findings = Vec::new();
+    let refused = crate::shared_credentials::find(configuration);
     for entry in &configuration.routes().targets {
+        if let Some(refusal) = refused.get(entry.name.as_str()) {
+            findings.push((entry.name.clone(), refusal.finding()));
+            continue;
+        }
+
         let own = configuration.of_target(entry);
         let of_this = target(&own, own.text(&settings::TO).unwrap_or_default()).await?;
         findings.extend(of_this.into_iter().map(|finding| (entry.name.clone(), finding)));

@@ -38,15 +38,51 @@ fn a_message_is_posted_with_a_signature() {
     let (port, received) = receive("204 No Content");
     let send = ["send", "--topic", "t", "--source", "shop", "--id", "1", "the body"];
     folder.run(&send).ok();
-    let to = format!("http://me:secret@127.0.0.1:{port}/hooks?secret");
+    let to = format!("http://me:secret@127.0.0.1:{port}/secret?secret");
     let variables = [("SENDOFF_WEBHOOK_SECRETS", SECRET)];
     let output = folder.run_with(&["relay", "--once", "--to", &to], &variables).ok();
     assert!(!format!("{output:?}").contains("secret"), "{output:?}");
     let request = received.join().unwrap();
-    assert!(request.starts_with("POST /hooks?secret HTTP/1.1\r\n"), "{request}");
+    assert!(request.starts_with("POST /secret?secret HTTP/1.1\r\n"), "{request}");
     assert!(request.contains("webhook-id: shop/1\r\n"), "{request}");
     assert!(request.contains("webhook-signature: v1,"), "{request}");
     assert!(request.ends_with("\r\n\r\nthe body"), "{request}");
+}
+
+#[test]
+fn a_shared_token_stops_only_the_targets_on_different_servers_that_would_get_it() {
+    let folder = Folder::with_store();
+    let (bank_port, bank) = receive("204 No Content");
+    let (chat_port, chat) = receive("204 No Content");
+    let store = folder.read("sendoff.toml");
+    let configure = |token: &str| {
+        let targets = format!(
+            "{token} = 'hush'\n\
+             target.bank.to = 'http://127.0.0.1:{bank_port}/'\n\
+             target.chat.to = 'http://127.0.0.1:{chat_port}/'\n\
+             target.rest.to = 'file:rest.jsonl'\n\
+             route = [{{ topics = 'bank', target = 'bank' }}, {{ topics = 'chat', target = 'chat' }}, \
+                      {{ topics = '>', target = 'rest' }}]\n"
+        );
+        folder.write("sendoff.toml", targets + &store);
+    };
+    for topic in ["bank", "chat", "rest"] {
+        folder.run(&["send", "--topic", topic, "{}"]).ok();
+    }
+
+    configure("webhook.bearer_token");
+    let refused = folder.run(&["relay", "--once"]);
+    let doctor = folder.run(&["doctor"]);
+    for output in [refused, doctor] {
+        let text = format!("{output:?}");
+        assert!(text.contains("`webhook.bearer_token` would be sent to 2 different"), "{text}");
+    }
+    assert_eq!(folder.read("rest.jsonl").lines().count(), 1);
+
+    configure("target.bank.webhook.bearer_token");
+    folder.run(&["relay", "--once"]).ok();
+    assert!(bank.join().unwrap().contains("Bearer hush"));
+    assert!(!chat.join().unwrap().contains("hush"));
 }
 
 #[test]
@@ -72,7 +108,7 @@ fn secrets_are_shown_nowhere_not_even_malformed_ones() {
     );
     for arguments in [vec!["config", "show"], vec!["config", "show", "--json"]] {
         let output = folder.run(&arguments).ok();
-        assert!(output.out.contains("https://h/a?***"), "{output:?}");
+        assert!(output.out.contains("https://h/***"), "{output:?}");
         assert!(!output.out.contains("secret@") && !output.out.contains("whsec_"), "{output:?}");
     }
     for bad in ["c2VjcmV0", "whsec_c2VjcmV0", "whsec_c2VjcmV0!"] {

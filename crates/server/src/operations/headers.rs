@@ -54,24 +54,26 @@ fn masked_value(value: &str) -> String {
     }
 }
 
-/// A URL without its login, its query, and the parts of its path that look like tokens.
+/// A URL's scheme and host. Any part of its login, path or query may be a secret.
 fn masked_url(url: &str) -> String {
-    const TOKEN_BYTES_MIN: usize = 20;
     let is_scheme = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || c == '+');
     let (address, query) = url.split_at(url.find(['?', '#']).unwrap_or(url.len()));
     // With an `@` in the query, the `?` may be part of a password.
     let parts =
         address.split_once("://").filter(|(name, _)| is_scheme(name) && !query.contains('@'));
     let Some((scheme, rest)) = parts else { return MASK.to_owned() };
-    let rest = rest.rsplit_once('@').map_or(rest, |(_login, rest)| rest);
-    let segments = rest.split('/').enumerate().map(|(index, segment)| {
-        let is_token = index > 0
-            && segment.len() >= TOKEN_BYTES_MIN
-            && segment.contains(|c: char| c.is_ascii_digit());
-        if is_token || segment.contains('=') { MASK } else { segment }
-    });
-    let query = if query.is_empty() { "" } else { "?***" };
-    format!("{scheme}://{}{query}", segments.collect::<Vec<_>>().join("/"))
+    // With an `@` after a `/`, what follows it may be the host or the end of the path.
+    let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
+    if login.contains('/') {
+        return MASK.to_owned();
+    }
+
+    let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
+    match (host.contains('='), path.is_empty() && query.is_empty()) {
+        (true, _) => MASK.to_owned(),
+        (false, true) => format!("{scheme}://{rest}"),
+        (false, false) => format!("{scheme}://{host}/{MASK}"),
+    }
 }
 
 fn has_secret_word(lowercase: &str) -> bool {
@@ -101,7 +103,8 @@ mod tests {
             ("callback", "https://shop.example/done?code=hush"),
             ("reply-to", "amqp://user:hush?hush@broker"),
             ("database", "sqlserver://host;password=hush"),
-            ("hook", "https://shop.example/hooks/hushhushhush0123456789"),
+            ("hook", "https://shop.example/hooks/hush"),
+            ("hook", "https://shop.example/hooks/a@hush"),
             ("links", r#"["https://user:hush@shop.example/"]"#),
         ] {
             assert!(!shown("orders", name, value).contains("hush"), "{name}");
@@ -115,6 +118,6 @@ mod tests {
             assert_eq!(shown("acme.$request", name, value), "***");
         }
         assert_eq!(shown("acme.$request", "Content-Type", "text/xml"), "text/xml");
-        assert_eq!(shown("acme.$request", "sendoff-url", "https://u:p@h/a?b"), "https://h/a?***");
+        assert_eq!(shown("acme.$request", "sendoff-url", "https://u:p@h/a?b"), "https://h/***");
     }
 }
