@@ -35,7 +35,7 @@ pub(super) fn next(
     if !matches!(to.scheme(), "http" | "https") || to.host().is_none() {
         return Err("the redirect location is not an HTTP URL; correct the address".to_owned());
     }
-    let leads = origin(&to);
+    let leads = destination(from, &to);
     if redirects == Redirects::Refuse {
         return Err(format!("it has moved to {leads}; correct the address, or follow redirects"));
     }
@@ -57,6 +57,22 @@ pub(super) fn next(
     }
     to.set_fragment(None);
     Ok(to)
+}
+
+/// Describes where a redirect leads, without its path, which may be a secret.
+fn destination(from: &Url, to: &Url) -> String {
+    if from.origin() != to.origin() {
+        return origin(to);
+    }
+
+    let description = if to.path().strip_suffix('/') == Some(from.path()) {
+        "the same path with a final slash"
+    } else if from.path().strip_suffix('/') == Some(to.path()) {
+        "the same path without its final slash"
+    } else {
+        "another address on the same server"
+    };
+    description.to_owned()
 }
 
 #[cfg(test)]
@@ -102,6 +118,20 @@ mod tests {
             .unwrap_err();
         assert!(error.contains("moved to https://new.example;"), "{error}");
         assert!(!error.contains("hush"), "{error}");
+    }
+
+    #[test]
+    fn a_redirect_within_one_server_says_what_differs() {
+        for (from, to, described) in [
+            ("https://h/hush", "/hush/", "the same path with a final slash;"),
+            ("https://h/hush/", "/hush", "the same path without its final slash;"),
+            ("https://h/a", "https://h/hush", "another address on the same server;"),
+        ] {
+            let (from, to) = (Url::parse(from).unwrap(), to.parse().unwrap());
+            let error =
+                next(&from, StatusCode::FOUND, Some(&to), Redirects::Refuse, 0).unwrap_err();
+            assert!(error.contains(described) && !error.contains("hush"), "{error}");
+        }
     }
 
     proptest! {
