@@ -67,17 +67,12 @@ fn missing(address: &NatsAddress, clustered: bool) -> Vec<Finding> {
         return vec![Finding::failure("stream", found, stream::add_command(address))];
     }
     let mut findings = vec![Finding::ok("stream", format!("{found}; a relay will create it"))];
-    match address.replicas() {
-        None if clustered => findings.push(Finding::warning(
-            "replicas",
-            "the stream will have one replica, although the server is in a cluster",
-            "add replicas=3 to the URL, or replicas=1 to accept this",
-        )),
-        Some(count @ 2..) if !clustered && address.domain().is_none() => {
-            let found = format!("{count} replicas need a cluster, and this is a single server");
-            findings.push(Finding::failure("replicas", found, "remove `replicas` from the URL"));
-        }
-        _ => {}
+    if let Some(count @ 2..) = address.replicas()
+        && !clustered
+        && address.domain().is_none()
+    {
+        let found = format!("{count} replicas need a cluster, and this is a single server");
+        findings.push(Finding::failure("replicas", found, "remove `replicas` from the URL"));
     }
     findings
 }

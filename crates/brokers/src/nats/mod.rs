@@ -10,7 +10,7 @@
 //! | --- | --- |
 //! | `prefix=subject` | Subject prefix. Defaults to the stream name; may be empty |
 //! | `create=true` | Creates a missing stream with subjects `PREFIX.>`, file storage and [`NatsOptions::duplicate_window`]. Never modifies an existing stream |
-//! | `replicas=3` | Replicas of a created stream, 1 to 5. Defaults to 1 |
+//! | `replicas=3` | Replicas of a created stream, 1 to 5. Defaults to 3 in a cluster |
 //! | `domain=name` | JetStream domain of the stream |
 //! | `discover=false` | Ignores the servers that a cluster announces |
 //! | `tls_first=true` | With `tls://`: for servers with `handshake_first` |

@@ -16,6 +16,10 @@ use crate::nats::address::NatsAddress;
 const INVALID_JSON: u16 = 10025;
 const NOT_FOUND: u16 = 10059;
 const SUBJECTS_OVERLAP: u16 = 10065;
+const NOT_CLUSTERED: u16 = 10074;
+
+/// The fewest that survive the loss of a server.
+const CLUSTER_REPLICAS: u8 = 3;
 
 /// After a failed creation, how often to check whether another client created the stream.
 const CHECKS: u32 = 5;
@@ -170,22 +174,23 @@ pub(super) async fn create(
         return Ok(());
     }
     let (stream, subject) = (address.stream(), address.filter());
-    let config = json!({
+    let mut config = json!({
         "name": stream,
         "subjects": [subject],
         "storage": "file",
-        "num_replicas": address.replicas().unwrap_or(1),
+        "num_replicas": address.replicas().unwrap_or(CLUSTER_REPLICAS),
         "duplicate_window": i64::try_from(options.duplicate_window.as_nanos()).unwrap_or(i64::MAX),
     });
-    let mut preferred = config.clone();
-    if has_batches(client) {
-        preferred["allow_atomic"] = json!(true);
+
+    let mut created = request_creation(client, address, &config, wait).await;
+    // Behind a leaf node, only the server that handles the request knows whether it is in a cluster.
+    if address.replicas().is_none()
+        && created.as_ref().is_err_and(|error| error.err_code == NOT_CLUSTERED)
+    {
+        config["num_replicas"] = json!(1);
+        created = request_creation(client, address, &config, wait).await;
     }
-    let mut created = request(client, address, "CREATE", preferred.to_string(), wait).await;
-    // The server that handles the request can be older than the one we are connected to.
-    if created.as_ref().is_err_and(|error| error.err_code == INVALID_JSON) {
-        created = request(client, address, "CREATE", config.to_string(), wait).await;
-    }
+
     let Err(error) = created else {
         tracing::info!(target = %address, subject, "created the stream");
         return Ok(());
@@ -206,10 +211,35 @@ pub(super) async fn create(
     } else if error.timed_out {
         let (api, add) = (address.stream_api("CREATE"), add_command(address));
         format!("{error}; allow this user to publish to {api}, or create it: {add}")
+    } else if address.replicas().is_none() {
+        format!(
+            "{error}; in a cluster it gets {CLUSTER_REPLICAS} replicas, so check the servers and \
+             the account's limits, or set `replicas` in the URL"
+        )
     } else {
         format!("{error}; check `replicas` in the URL and the account's limits")
     };
     Err(format!("cannot create stream {stream}: {why}"))
+}
+
+async fn request_creation(
+    client: &Client,
+    address: &NatsAddress,
+    config: &serde_json::Value,
+    wait: Duration,
+) -> Result<Option<Info>, ApiError> {
+    let mut preferred = config.clone();
+    if has_batches(client) {
+        preferred["allow_atomic"] = json!(true);
+    }
+
+    match request(client, address, "CREATE", preferred.to_string(), wait).await {
+        // The server that handles the request can be older than the one we are connected to.
+        Err(error) if error.err_code == INVALID_JSON => {
+            request(client, address, "CREATE", config.to_string(), wait).await
+        }
+        created => created,
+    }
 }
 
 /// The `nats` command that creates the stream.

@@ -109,13 +109,12 @@ async fn clients_leave_a_lame_duck_before_it_disconnects_them() {
 async fn a_replicated_stream_stays_reachable_through_announced_servers() {
     let mut cluster = NatsCluster::start(NatsConfig::default()).await.unwrap();
     let seed = cluster.node(0).url();
-    let discovering = publisher(&format!("{seed}/SUITE?create=true&replicas=3"));
+    let discovering = publisher(&format!("{seed}/SUITE?create=true"));
     deliver(&discovering, "1").await;
     assert_eq!(expect(&format!("{seed}/SUITE"), "replicas", Grade::Ok).await, "3");
 
     let single = format!("{seed}/SINGLE?create=true");
-    assert!(expect(&single, "replicas", Grade::Warning).await.contains("will have one"));
-    deliver(&publisher(&single), "1").await;
+    deliver(&publisher(&format!("{single}&replicas=1")), "1").await;
     assert!(expect(&single, "replicas", Grade::Warning).await.contains("1 in a cluster"));
     expect(&format!("{single}&replicas=1"), "replicas", Grade::Ok).await;
 
