@@ -116,6 +116,10 @@ impl NatsAddress {
         self.parameters.replicas
     }
 
+    pub(crate) fn checks_durability(&self) -> bool {
+        !self.parameters.accepts_loss
+    }
+
     pub(crate) fn domain(&self) -> Option<&str> {
         self.parameters.domain.as_deref()
     }

@@ -43,7 +43,7 @@ pub(crate) async fn examine(
             duplicate_window(address, &info.config, repeated_after),
             storage(&info.config),
             replicas(address, &info),
-            retention(address.stream(), &info),
+            retention(address, &info),
             capacity(address.stream(), &info),
             ordered_runs(&info.config),
         ]),
@@ -199,15 +199,22 @@ fn ordered_runs(config: &Config) -> Finding {
     }
 }
 
-fn retention(name: &str, Info { config, state, .. }: &Info) -> Finding {
+fn retention(address: &NatsAddress, Info { config, state, .. }: &Info) -> Finding {
     const CHECK: &str = "stream-retention";
     match (config.retention.as_str(), state.consumer_count) {
-        ("interest", 0) => Finding::warning(
+        ("interest", _) if !address.checks_durability() => Finding::ok(
             CHECK,
-            "interest retention and no consumer: messages are acknowledged and then dropped",
-            format!("create the consumers before starting a relay: nats consumer add {name}"),
+            "interest: subjects without a consumer are dropped, as the URL accepts",
         ),
-        ("interest", _) => Finding::ok(CHECK, "interest: only subjects with a consumer are stored"),
+        ("interest", 0) => Finding::failure(
+            CHECK,
+            "interest retention and no consumer: messages wait in the outbox",
+            format!(
+                "nats consumer add {}, or add check_durability=false to the URL",
+                address.stream()
+            ),
+        ),
+        ("interest", _) => Finding::ok(CHECK, "interest: a subject waits until it has a consumer"),
         (policy, _) => Finding::ok(CHECK, policy),
     }
 }

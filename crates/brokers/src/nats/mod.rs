@@ -11,6 +11,7 @@
 //! | `prefix=subject` | Subject prefix. Defaults to the stream name; may be empty |
 //! | `create=true` | Creates a missing stream with subjects `PREFIX.>`, file storage and [`NatsOptions::duplicate_window`]. Never modifies an existing stream |
 //! | `replicas=3` | Replicas of a created stream, 1 to 5. Defaults to 3 in a cluster |
+//! | `check_durability=false` | Publishes to a stream with interest retention even if no consumer wants the message |
 //! | `domain=name` | JetStream domain of the stream |
 //! | `discover=false` | Ignores the servers that a cluster announces |
 //! | `tls_first=true` | With `tls://`: for servers with `handshake_first` |
@@ -62,8 +63,9 @@
 //!
 //! | Failure | Class |
 //! | --- | --- |
-//! | No connection; bad credentials or certificate; JetStream disabled; stream missing, sealed or offline; disk full; no quorum | `Unreachable` |
+//! | No connection; bad credentials or certificate; JetStream disabled; stream missing, sealed or offline; disk full; no quorum; interest retention and no consumer | `Unreachable` |
 //! | Stream full with `discard: new`; too many requests | `Throttled` |
+//! | Interest retention, and no consumer for this subject | `Postponed` |
 //! | Over the server's `max_payload` (checked locally once connected) or the stream's `max_msg_size` | `TooLarge` |
 //! | Subject outside the stream or not permitted; per-subject limit; any other error | `Failed` |
 //! | Connection closed before the acknowledgement | `Lost` |
@@ -81,6 +83,7 @@ mod driver;
 mod headers;
 mod health;
 mod in_flight;
+mod interest;
 mod parameters;
 mod publisher;
 mod refusal;

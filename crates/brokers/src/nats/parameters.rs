@@ -7,10 +7,11 @@ use crate::naming::Naming;
 use crate::percent;
 use crate::roles::{Effect, Usage};
 
-const NAMES: [&str; 13] = [
+const NAMES: [&str; 14] = [
     "prefix",
     "create",
     "replicas",
+    "check_durability",
     "domain",
     "discover",
     "tls_first",
@@ -26,6 +27,7 @@ const NAMES: [&str; 13] = [
 const WITH_CREATE: Effect = Effect::With(&["create=true"]);
 
 pub(super) const PARAMETERS: &[Usage] = &[
+    Usage::publishing_only(&["check_durability"]),
     Usage::consuming_only(&["id_header", "key_header"]),
     Usage { names: &["replicas"], publishing: WITH_CREATE, consuming: WITH_CREATE },
 ];
@@ -35,6 +37,7 @@ pub(super) struct Parameters {
     pub(super) prefix: Option<String>,
     pub(super) create: bool,
     pub(super) replicas: Option<u8>,
+    pub(super) accepts_loss: bool,
     pub(super) domain: Option<String>,
     pub(super) seeds_only: bool,
     pub(super) tls_first: bool,
@@ -79,8 +82,18 @@ pub(super) fn parse(query: &str, tls: bool, login: bool) -> Result<Parameters, S
             .ok_or_else(|| format!("`{name}` has invalid percent-encoding"))?;
         values[at] = Some(value.into_owned());
     }
-    let [prefix, create, replicas, domain, discover, tls_first, id_header, key_header, files @ ..] =
-        values;
+    let [
+        prefix,
+        create,
+        replicas,
+        check_durability,
+        domain,
+        discover,
+        tls_first,
+        id_header,
+        key_header,
+        files @ ..,
+    ] = values;
     let flag = |name: &str, value: Option<String>, default: bool| {
         let parsed = value.map_or(Ok(default), |value| value.parse());
         parsed.map_err(|_| format!("`{name}` is neither `true` nor `false`"))
@@ -103,6 +116,7 @@ pub(super) fn parse(query: &str, tls: bool, login: bool) -> Result<Parameters, S
         prefix,
         create: flag("create", create, false)?,
         replicas,
+        accepts_loss: !flag("check_durability", check_durability, true)?,
         domain,
         seeds_only: !flag("discover", discover, true)?,
         tls_first,

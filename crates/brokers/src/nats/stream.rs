@@ -7,6 +7,7 @@ use std::fmt;
 use std::time::Duration;
 
 use async_nats::{Client, Request, RequestErrorKind};
+use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -117,8 +118,59 @@ async fn request(
     body: String,
     wait: Duration,
 ) -> Result<Option<Info>, ApiError> {
+    parse(&call(client, address, address.stream_api(operation), body, wait).await?)
+}
+
+pub(super) fn consumer_list_subject(address: &NatsAddress) -> String {
+    format!("{}.CONSUMER.LIST.{}", address.api(), address.stream())
+}
+
+/// The subject filters of all the stream's consumers. One without a filter has `>`.
+pub(super) async fn consumer_filters(
+    client: &Client,
+    address: &NatsAddress,
+    wait: Duration,
+) -> Result<Vec<String>, ApiError> {
+    #[derive(Deserialize)]
+    struct Page {
+        total: usize,
+        consumers: Vec<Consumer>,
+    }
+    #[derive(Deserialize)]
+    struct Consumer {
+        config: Filters,
+    }
+    #[derive(Deserialize)]
+    struct Filters {
+        filter_subject: Option<String>,
+        filter_subjects: Option<Vec<String>>,
+    }
+
+    let reply = call(client, address, consumer_list_subject(address), String::new(), wait).await?;
+    let page: Page =
+        serde_json::from_slice(&reply).map_err(|_| ApiError::new("cannot list the consumers"))?;
+
+    let mut filters = Vec::new();
+    // Any subject may be wanted by a consumer beyond the first page of 256.
+    if page.total > page.consumers.len() {
+        filters.push(">".to_owned());
+    }
+    for Consumer { config } in page.consumers {
+        let single = config.filter_subject.unwrap_or_else(|| ">".to_owned());
+        filters.extend(config.filter_subjects.unwrap_or_else(|| vec![single]));
+    }
+    Ok(filters)
+}
+
+async fn call(
+    client: &Client,
+    address: &NatsAddress,
+    subject: String,
+    body: String,
+    wait: Duration,
+) -> Result<Bytes, ApiError> {
     let request = Request::new().payload(body.into()).timeout(None);
-    let reply = client.send_request(address.stream_api(operation), request);
+    let reply = client.send_request(subject, request);
     let Ok(reply) = tokio::time::timeout(wait, reply).await else {
         return Err(ApiError {
             timed_out: true,
@@ -134,7 +186,7 @@ async fn request(
         }
         _ => ApiError::new(error.to_string()),
     })?;
-    parse(&reply.payload)
+    Ok(reply.payload)
 }
 
 fn parse(payload: &[u8]) -> Result<Option<Info>, ApiError> {

@@ -24,6 +24,7 @@ use crate::nats::answer::{self, Answer};
 use crate::nats::headers::Packed;
 use crate::nats::health::StreamHealth;
 use crate::nats::in_flight::{InFlight, Requester};
+use crate::nats::interest::Interest;
 use crate::nats::refusal::{not_sent, oversize, refusal, unreachable_at};
 use crate::nats::runs::Runs;
 use crate::nats::servers::{Link, Servers};
@@ -111,6 +112,7 @@ pub(super) struct Worker {
     servers: Arc<Servers>,
     duplicates: Arc<AtomicU64>,
     health: Arc<StreamHealth>,
+    interest: Interest,
     runs: Arc<Runs>,
     signals: Arc<Signals>,
 }
@@ -127,6 +129,7 @@ impl Worker {
         let runs = Arc::new(Runs::new(Arc::clone(&address)));
         Self {
             runs,
+            interest: Interest::new(Arc::clone(&address)),
             address,
             options,
             in_flight,
@@ -251,6 +254,8 @@ impl Worker {
         let mut batch = Vec::new();
         while queue.recv_many(&mut batch, QUEUE).await > 0 {
             taken.extend(batch.drain(..));
+            self.interest.refresh(client, &self.runs, self.options.connect_timeout).await;
+
             while let Some(job) = taken.pop_front() {
                 match job {
                     // The caller was cancelled, so the message must not be sent.
@@ -260,6 +265,10 @@ impl Worker {
                         self.send(client, inbox, outgoing, Requester::Caller(answer)).await;
                     }
                     Job::Run { confirmed, .. } if confirmed.is_closed() => {}
+                    // The relay then publishes the messages singly, and learns which must wait.
+                    Job::Run { messages, confirmed } if !self.stores_all(&messages) => {
+                        let _ = confirmed.send(0);
+                    }
                     Job::Run { messages, confirmed } => {
                         self.runs.start(client, &messages, confirmed).await
                     }
@@ -294,8 +303,21 @@ impl Worker {
         }
     }
 
+    fn stores_all(&self, messages: &[Arc<Message>]) -> bool {
+        let mut subjects = Subjects::default();
+        self.interest.is_unconditional()
+            || messages.iter().all(|message| {
+                self.interest.check(&subjects.of(self.address.prefix(), message.topic())).is_ok()
+            })
+    }
+
     async fn send(&self, client: &Client, inbox: &str, outgoing: Outgoing, requester: Requester) {
         let Outgoing { subject, headers, body } = outgoing;
+        if let Err(error) = self.interest.check(&subject) {
+            self.signals.note_refusal(&error);
+            return requester.refuse(error);
+        }
+
         let token = self.in_flight.begin(subject.clone(), requester);
         let reply = Subject::from(format!("{inbox}.{token}"));
         if let Err(error) =
@@ -332,6 +354,8 @@ impl Worker {
 
     /// Fails a publish that had no responders, after asking the server why.
     fn explain(&self, client: &Client, subject: Subject, requester: Requester) {
+        self.interest.expire();
+
         let (health, client) = (Arc::clone(&self.health), client.clone());
         let signals = Arc::clone(&self.signals);
         let mut guard = NotSentGuard(Some(requester));

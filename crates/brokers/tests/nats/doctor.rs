@@ -19,11 +19,11 @@ pub(super) async fn expect(url: &str, check: &str, grade: Grade) -> String {
 }
 
 #[tokio::test]
-async fn interest_retention_warns_until_there_is_a_consumer() {
+async fn interest_retention_fails_until_there_is_a_consumer() {
     let server = Server::start(&[]);
     server.create_suite(json!({ "retention": "interest" })).await;
     let url = server.url("SUITE");
-    expect(&url, "stream-retention", Grade::Warning).await;
+    expect(&url, "stream-retention", Grade::Failure).await;
     subscription(&url).outstanding().await.unwrap();
     expect(&url, "stream-retention", Grade::Ok).await;
 }

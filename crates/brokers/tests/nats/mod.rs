@@ -7,6 +7,7 @@ mod cluster;
 mod consume;
 mod doctor;
 mod faults;
+mod interest;
 mod runs;
 mod security;
 mod server;

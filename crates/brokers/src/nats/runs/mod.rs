@@ -104,18 +104,32 @@ impl Runs {
         if !stream::has_batches(client) || self.messages_max.load(Ordering::Relaxed) == 0 {
             return;
         }
-        let mut errors = self.server_errors.subscribe();
-        let api = format!(".STREAM.INFO.{}\"", self.address.stream());
-        tokio::select! {
-            info = stream::info(client, &self.address, wait) => match info {
-                Ok(Some(stream::Info { config, .. })) => {
-                    *lock(&self.config) = config.allow_atomic.then(|| Arc::new(config));
-                }
-                Ok(None) | Err(_) => self.stale.notify_one(),
-            },
-            _ = next_error(&mut errors, |text| text.contains(&api)) => {
-                self.messages_max.store(0, Ordering::Relaxed);
+
+        let subject = self.address.stream_api("INFO");
+        match self.unless_denied(&subject, stream::info(client, &self.address, wait)).await {
+            Some(Ok(Some(stream::Info { config, .. }))) => {
+                *lock(&self.config) = config.allow_atomic.then(|| Arc::new(config));
             }
+            Some(Ok(None) | Err(_)) => self.stale.notify_one(),
+            None => self.messages_max.store(0, Ordering::Relaxed),
+        }
+    }
+
+    /// Waits for a request on `subject`. `None` if the user may not make it, so that no reply comes.
+    pub(super) async fn unless_denied<T>(
+        &self,
+        subject: &str,
+        request: impl Future<Output = T>,
+    ) -> Option<T> {
+        let mut errors = self.server_errors.subscribe();
+        let quoted = format!("\"{subject}\"");
+        // A server rewrites the subjects of its own domain before it checks them.
+        let local = quoted.replacen(&self.address.api(), "$JS.API", 1);
+        let is_denial = |text: &str| text.contains(&quoted) || text.contains(&local);
+
+        tokio::select! {
+            reply = request => Some(reply),
+            _ = next_error(&mut errors, is_denial) => None,
         }
     }
 
