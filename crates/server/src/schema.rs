@@ -55,9 +55,10 @@ pub(crate) fn members() -> OneOfBuilder {
 #[derive(Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Outcome {
-    #[schema(default = true, required = false)]
+    /// The default is true, unless there is a non-empty `error`.
+    #[schema(required = false)]
     ok: bool,
-    /// A value other than a string is stored as JSON text, and requires `ok`.
+    /// A value other than a string is stored as JSON text.
     #[schema(value_type = Value, required = false)]
     error: (),
     #[schema(value_type = Value, required = false)]

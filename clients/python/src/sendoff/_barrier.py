@@ -1,6 +1,5 @@
 """Changes barriers: with SQL functions on PostgreSQL, and elsewhere with outbox rows that the relay applies."""
 
-import functools
 import json
 import math
 from collections.abc import Iterable, Mapping
@@ -11,7 +10,6 @@ from typing import Any, Literal
 from . import _hints, _late, _outcome, _values
 from ._drivers import Database, writable
 from ._errors import BarrierRefused, InvalidInput
-from ._log import log
 from ._message import command
 from ._outbox import insert
 from ._settings import settings
@@ -168,8 +166,6 @@ async def ack(
 
     `ok` defaults to true unless there is an `error`. A failure is made to fit the size limit.
     """
-    if ok is None and error is not None:
-        _warn_of_missing_ok()
     succeeded = _values.flag("ok", error is None if ok is None else ok)
     [name] = member_names([member])
     db = await writable(connection)
@@ -214,13 +210,6 @@ async def _change(
         return await _call(db, Changed, "change", id, tenant, action=action, members=members)
     await _command(db, action, id, tenant, members=members)
     return None
-
-
-@functools.cache
-def _warn_of_missing_ok() -> None:
-    log.warning(
-        "barrier.ack: an error without ok counts as a failure here, but as a success in SQL and HTTP; pass ok=False"
-    )
 
 
 def member_names(members: Iterable[Identifier]) -> list[str]:

@@ -13,14 +13,8 @@ interface Outcome {
   result: unknown;
 }
 
-let hasWarned = false;
-
 export function toOutcome(dialect: Dialect, ok: boolean | undefined, error: unknown, result: unknown): Outcome {
   const text = toText(error);
-  if (ok === undefined && text !== undefined && !hasWarned) {
-    hasWarned = true;
-    process.emitWarning("barrier.ack: an error without ok counts as a failure here, but as a success in SQL and HTTP; pass ok: false");
-  }
   if (!(ok ?? text === undefined)) return fit(dialect, { ok: false, error: text, result });
   const outcome = { ok: true, error: text, result };
   checkSize("the outcome", size(outcome), BYTES_MAX);

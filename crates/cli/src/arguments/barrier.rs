@@ -145,7 +145,7 @@ pub(crate) struct AckArguments {
     /// Resolve the member as failed
     #[arg(long, conflicts_with = "lines")]
     pub(crate) failed: bool,
-    /// Error message to record
+    /// Resolve the member as failed, with this error message
     #[arg(long, value_name = "TEXT", conflicts_with = "lines")]
     pub(crate) error: Option<String>,
     /// Small JSON result to record

@@ -68,8 +68,8 @@ fn duplicate_ack_succeeds_and_names_the_winner() {
         let again = folder.barrier(&["ack", "b", "a", "--failed"]).ok().json();
         assert_eq!((&again["duplicate"], &again["conflict"]), (&json!(true), &json!(true)));
         let winner = &again["winner"];
-        // Without --failed it is a success, even with --error.
-        assert_eq!((&winner["ok"], &winner["error"]), (&json!(true), &json!("odd")));
+        // An error is a failure, even without --failed.
+        assert_eq!((&winner["ok"], &winner["error"]), (&json!(false), &json!("odd")));
         assert_eq!(winner["channel"], "letter");
         assert!(winner["at"].is_string());
         let same = folder.barrier(&["ack", "b", "a", "--error", "odd"]).ok().json();
@@ -77,7 +77,7 @@ fn duplicate_ack_succeeds_and_names_the_winner() {
         assert_eq!(folder.state("b")["resolved"], 1);
         // The text output says so too.
         let text = folder.run(&["barrier", "ack", "b", "a"]).ok().out;
-        assert!(text.starts_with("a was already acknowledged: ok at "), "{text}");
+        assert!(text.starts_with("a was already acknowledged: failed at "), "{text}");
     });
 }
 

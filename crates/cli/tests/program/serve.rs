@@ -156,7 +156,7 @@ fn refusal_is_a_problem_document_and_changes_nothing() {
         server.ok("POST", "/v1/barriers", r#"{"id":"b","members":["a","Invoice 1"]}"#, 201);
         let before = server.ok("GET", "/v1/barriers/b", "", 200);
         let acks = "/v1/barriers/b/acks";
-        let large = format!(r#"{{"member":"a","error":"{}"}}"#, "x".repeat(8_192));
+        let large = format!(r#"{{"member":"a","result":"{}"}}"#, "x".repeat(8_192));
         let long = format!(r#"{{"member":"{}"}}"#, "x".repeat(1_025));
         for (method, path, body, code) in [
             ("POST", acks, r#"{"member":"c"}"#, "unknown_member"),

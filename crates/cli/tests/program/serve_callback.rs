@@ -72,15 +72,15 @@ fn a_repeated_creation_returns_tokens_and_any_failure_resolves_its_member() {
     assert_eq!(again["differs"], true);
     let paths = paths(&again["callbacks"]);
 
-    is_problem(&call(&server, &paths[0], r#"{"error":422}"#), "invalid");
-    let long = json!({"ok": false, "error": {"trace": "x".repeat(9_000)}});
+    is_problem(&call(&server, &paths[0], r#"{"error":{}}"#), "invalid");
+    is_problem(&call(&server, &paths[0], r#"{"status":"declined"}"#), "invalid");
+    let long = json!({"error": {"trace": "x".repeat(9_000)}});
     assert_eq!(call(&server, &paths[0], &long.to_string()).status, 200);
     let large = json!({"member": 2, "ok": false, "result": "x".repeat(9_000)});
     server.ok("POST", "/v1/barriers/b/acks", &large.to_string(), 200);
     server.ok("POST", "/v1/barriers/b/acks", r#"{"member":3,"error":"no"}"#, 200);
     let status = server.ok("GET", "/v1/barriers/b", "", 200);
-    assert_eq!((&status["complete"], &status["failed"]), (&json!(true), &json!(2)));
-    assert!(server.stop().contains("counts as a success"));
+    assert_eq!((&status["complete"], &status["failed"]), (&json!(true), &json!(3)));
 }
 
 #[test]

@@ -108,7 +108,7 @@ fn an_ack_that_has_ok_may_have_extra_fields_and_any_error() {
         r#"{"member":"a","ok":false,"error":{"code":7},"sent":"today"}"#,
         &long,
         r#"{"member":"c","status":"rejected"}"#,
-        r#"{"member":"c","error":422}"#,
+        r#"{"member":"c","error":{}}"#,
         r#"{"member":"c","ok":false,"ok":true}"#,
     ];
     let acked = folder.feed(&["barrier", "ack", "b", "--lines"], lines.join("\n").as_bytes());

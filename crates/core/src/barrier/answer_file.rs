@@ -10,7 +10,10 @@ use super::json::Json;
 use super::outcome::Outcome;
 use crate::text::{self, FILE_BYTES_MAX};
 
-const FAILURES: [&str; 4] = ["error", "failed", "failure", "rejected"];
+const FAILURES: [&str; 8] =
+    ["error", "fail", "failed", "failure", "rejected", "declined", "denied", "refused"];
+/// The words with which a field says that there is no error.
+const NO_ERRORS: [&str; 5] = ["null", "nil", "none", "false", "0"];
 const SUCCESSES: [&str; 12] = [
     "ok",
     "success",
@@ -25,12 +28,12 @@ const SUCCESSES: [&str; 12] = [
     "received",
     "true",
 ];
-const FIELDS: [&str; 5] = ["ok", "error", "errors", "result", "run"];
+const FIELDS: [&str; 4] = ["ok", "error", "result", "run"];
 
 /// Reads the outcome that an acknowledgement file reports, for a [`super::KeySource`].
 ///
-/// A JSON object with `ok`, and optionally `error`, `result` and `run`, is the outcome. Any other
-/// content means success, unless it suggests a failure.
+/// A JSON object with `ok` or an `error`, and optionally `result` and `run`, is the outcome. Any
+/// other content means success, unless it suggests a failure or has an unknown status.
 ///
 /// # Errors
 /// If the file cannot be read or is ambiguous. The error gives the reason and never quotes the file.
@@ -48,7 +51,7 @@ pub fn read_answer_file(file: impl Read) -> io::Result<Outcome> {
             // A rejection counts even if its error is in a legacy encoding.
             Err(error) => parse(&String::from_utf8_lossy(&bytes))
                 .ok()
-                .filter(|fields| fields.get("ok").is_some_and(|ok| ok.as_str() == "false"))
+                .filter(|fields| outcome(fields, &ascii).is_ok_and(|outcome| !outcome.is_ok()))
                 .ok_or(error)?,
         };
     } else if ascii.contains("\"ok\":") {
@@ -65,33 +68,24 @@ fn parse(text: &str) -> io::Result<BTreeMap<String, Json>> {
 
 fn outcome(fields: &BTreeMap<String, Json>, ascii: &str) -> Result<Outcome, String> {
     let field = |name: &str| fields.get(name).filter(|value| value.as_str() != "null");
-    let is_set = |name: &str| {
-        field(name)
-            .is_some_and(|value| !["\"\"", "false", "0", "[]", "{}"].contains(&value.as_str()))
-    };
-    let mut outcome = match fields.get("ok").map(Json::as_str) {
-        Some("true") => Outcome::ok(),
-        Some("false") => Outcome::failed(),
+    let ok = match fields.get("ok").map(Json::as_str) {
+        Some("true") => Some(true),
+        Some("false") => Some(false),
         Some(_) => return Err("ok must be true or false, without quotes".to_owned()),
-        None if is_set("error") || is_set("errors") || suggests_failure(ascii) => {
+        None => None,
+    };
+    let mut outcome = Outcome::from_fields(ok, field("error"), field("result").cloned())
+        .map_err(|refusal| refusal.to_string())?;
+
+    if ok.is_none() && outcome.is_ok() {
+        if suggests_failure(ascii) {
             return Err("it seems to report a failure, but is not a JSON object with ok".to_owned());
         }
-        None => {
-            if has_unknown_status(ascii) {
-                tracing::warn!(
-                    event = "probe_status_unknown",
-                    "an answer has an unknown status and counts as a success; give it an `ok` field"
-                );
-            }
-            Outcome::ok()
+        if has_unknown_status(ascii) {
+            return Err("it has an unknown status, and is not a JSON object with ok".to_owned());
         }
-    };
-    if let Some(error) = field("error") {
-        outcome = outcome.with_error(error.to_text());
     }
-    if let Some(result) = field("result") {
-        outcome = outcome.with_result(result.clone());
-    }
+
     if let Some(run) = field("run") {
         outcome = outcome.for_run(run.to_text());
     }
@@ -100,26 +94,75 @@ fn outcome(fields: &BTreeMap<String, Json>, ascii: &str) -> Result<Outcome, Stri
     Ok(outcome)
 }
 
-/// Finds `ok: false` and its usual synonyms in any syntax: nested JSON, YAML, XML, `key=value`.
+/// Finds `ok: false`, an error and their usual synonyms in any syntax: nested JSON, YAML, XML, `key=value`.
 fn suggests_failure(ascii: &str) -> bool {
-    word_pairs(ascii).any(|pair| match pair {
-        ("ok" | "success", value) => value == "false",
-        ("status", value) => FAILURES.contains(&value),
-        _ => false,
-    }) || is_xml_rejection(ascii)
+    let mut word_pairs = words(ascii).zip(words(ascii).skip(1));
+    let mut statuses = values_of(ascii, "status").filter_map(|value| words(value).next());
+    let mut errors = values_of(ascii, "error").chain(values_of(ascii, "errors"));
+
+    word_pairs.any(|pair| matches!(pair, ("ok" | "success", "false")))
+        || statuses.any(|status| FAILURES.contains(&status))
+        || errors.any(|value| !is_empty(value))
+        || starts_with_failure(ascii)
+        || is_xml_rejection(ascii)
 }
 
-/// Only the first `status` counts, because in XML the second one closes the element.
+/// Finds plain text such as `DECLINED by the bank`. In `failed: 0`, the word only names a field.
+fn starts_with_failure(ascii: &str) -> bool {
+    let text = ascii.trim_start().trim_start_matches('"');
+    let rest = text.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '_');
+    let first_word = &text[..text.len() - rest.len()];
+
+    FAILURES.contains(&first_word) && !rest.strip_prefix([':', '=']).is_some_and(is_empty)
+}
+
+/// Checks what follows the first word `status`, whatever the syntax, and every later field of that name.
 fn has_unknown_status(ascii: &str) -> bool {
-    word_pairs(ascii).find(|(name, _)| *name == "status").is_some_and(|(_, value)| {
-        let is_code = value == "code" || value.parse::<u16>().is_ok_and(|code| code / 100 == 2);
-        !is_code && !SUCCESSES.contains(&value)
+    let mut from_first = words(ascii).skip_while(|word| !["status", "statuscode"].contains(word));
+    let is_first_unknown = from_first.next().is_some() && !is_success(from_first);
+
+    is_first_unknown || values_of(ascii, "status").any(|value| !is_success(words(value)))
+}
+
+fn is_success<'a>(mut status: impl Iterator<Item = &'a str>) -> bool {
+    status.find(|word| *word != "code").is_some_and(|word| {
+        SUCCESSES.contains(&word) || word.parse::<u16>().is_ok_and(|code| code / 100 == 2)
     })
 }
 
-fn word_pairs(ascii: &str) -> impl Iterator<Item = (&str, &str)> {
-    let words = ascii.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
-    words.clone().zip(words.skip(1))
+fn words(ascii: &str) -> impl Iterator<Item = &str> {
+    ascii.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty())
+}
+
+/// The rest of the text after each `name:`, `"name":`, `name=` and `<name>`.
+fn values_of<'a>(ascii: &'a str, name: &'static str) -> impl Iterator<Item = &'a str> {
+    ascii.match_indices(name).filter_map(move |(at, _)| {
+        let before = &ascii[..at];
+        let after = &ascii[at + name.len()..];
+        if before.ends_with(|c: char| c.is_ascii_alphanumeric() || c == '_') {
+            return None;
+        }
+
+        if let Some(content) = after.strip_prefix('>') {
+            let tag_start =
+                before.trim_end_matches(|c: char| c.is_ascii_alphanumeric() || c == ':');
+            return tag_start.ends_with('<').then_some(content);
+        }
+        after.trim_start_matches(['"', '\'', ' ']).strip_prefix([':', '='])
+    })
+}
+
+/// Whether the value at the start of the text is empty.
+fn is_empty(text: &str) -> bool {
+    let value = text.trim_start();
+    let bare_value = value.split([',', ';', '&', '<', '}', ']', '\n']).next().unwrap_or_default();
+
+    value.is_empty()
+        || NO_ERRORS.contains(&bare_value.trim_end())
+        || ["\"\"", "''", "</"].iter().any(|start| value.starts_with(start))
+        || value
+            .strip_prefix(['[', '{'])
+            .is_some_and(|rest| rest.trim_start().starts_with([']', '}']))
 }
 
 /// Finds a SOAP fault, or a status element with a failure in an attribute, as in cXML.
@@ -195,7 +238,17 @@ mod tests {
             (br#"{"ok":true} {"ok":false}"#, "trailing"),
             (br#"[{"ok":false}]"#, "single JSON object"),
             (br#"{"answer":{"ok":false}}"#, "failure"),
-            (br#"{"error":"no"}"#, "failure"),
+            (br#"{"error":{}}"#, "ok is required"),
+            (br#"{"errors":["no"]}"#, "failure"),
+            (br#"{"answer":{"error":"no"}}"#, "failure"),
+            (b"<r><p:error>no</p:error></r>", "failure"),
+            (b"id: 7\nerror: no", "failure"),
+            (b"DECLINED by the bank", "failure"),
+            (br#"{"status":"declined"}"#, "failure"),
+            (b"<r><status>held</status></r>", "unknown status"),
+            (b"status: 402", "unknown status"),
+            (br#"{"status_code":402}"#, "unknown status"),
+            (br#"[{"status":"ok"},{"status":"held"}]"#, "unknown status"),
             (br#"{"status":"Rejected"}"#, "failure"),
             (b"ok: False", "failure"),
             (br#"<R><Status code="500" text="Oops"/></R>"#, "failure"),
@@ -212,15 +265,24 @@ mod tests {
     }
 
     #[test]
-    fn only_an_unknown_status_gets_a_warning() {
-        for text in [r#"{"status":"declined"}"#, "<r><status>held</status></r>", "status: 402"] {
-            assert!(
-                super::has_unknown_status(text) && read(text.as_bytes()).unwrap().is_ok(),
-                "{text}"
-            );
-        }
-        for text in [r#"{"status":201}"#, "<r><status>ok</status></r>", "thanks"] {
-            assert!(!super::has_unknown_status(text), "{text}");
+    fn an_error_is_a_failure_unless_ok_decides() {
+        let declined = read(&br#"{"error":"card declined"}"#[..]).unwrap();
+        assert_eq!(declined, Outcome::failed().with_error("card declined"));
+        assert!(!read(&b"{\"error\":\"ung\xfcltig\"}"[..]).unwrap().is_ok());
+
+        assert!(read(&br#"{"ok":true,"status":"held","error":"late"}"#[..]).unwrap().is_ok());
+    }
+
+    #[test]
+    fn a_known_status_or_an_empty_error_is_a_success() {
+        for text in [
+            r#"{"status":201,"error":""}"#,
+            r#"{"statusCode":200,"answer":{"error":null,"errors":[ ]}}"#,
+            "<r><status>ok</status><error></error><id>7</id></r>",
+            "failed: 0\nerrors: 0",
+            "thanks, no error was found",
+        ] {
+            assert!(read(text.as_bytes()).unwrap().is_ok(), "{text}");
         }
     }
 

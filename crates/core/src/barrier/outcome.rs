@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::json::Json;
 use super::refusal::{Refusal, RefusalCode};
@@ -13,13 +13,12 @@ use super::{Answer, OUTCOME_BYTES_MAX};
 /// A failure resolves its member just as a success does. The encoded size is limited to
 /// [`OUTCOME_BYTES_MAX`] bytes; store anything larger elsewhere and send a reference as the result.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(from = "Fields")]
 pub struct Outcome {
-    #[serde(default = "well")]
     ok: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     result: Option<Json>,
     // These two decide whether the outcome is accepted, and are never stored.
     #[serde(skip)]
@@ -28,8 +27,23 @@ pub struct Outcome {
     unreadable: bool,
 }
 
-fn well() -> bool {
-    true
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Fields {
+    #[serde(default, deserialize_with = "not_null")]
+    ok: Option<bool>,
+    error: Option<String>,
+    result: Option<Json>,
+}
+
+fn not_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<bool>, D::Error> {
+    bool::deserialize(from).map(Some)
+}
+
+impl From<Fields> for Outcome {
+    fn from(Fields { ok, error, result }: Fields) -> Self {
+        Self { result, ..Self::reported(ok, error) }
+    }
 }
 
 impl Outcome {
@@ -45,29 +59,35 @@ impl Outcome {
         Self { ok: false, ..Self::ok() }
     }
 
-    /// Builds an outcome from the fields of a JSON object. An `error` of any type is stored as text.
-    /// Without `ok` the outcome is a success, and an error is logged as a likely mistake.
+    /// The outcome of an answer that may lack `ok`. It is then a failure if it has a non-empty error.
+    #[must_use]
+    pub fn reported(ok: Option<bool>, error: Option<String>) -> Self {
+        let ok = ok.unwrap_or_else(|| error.as_deref().is_none_or(str::is_empty));
+        Self { ok, error, ..Self::ok() }
+    }
+
+    /// Like [`Outcome::reported`], for the fields of a JSON object. An `error` of any type is stored
+    /// as text. Besides `""`, the values `null`, `false`, `0` and `[]` count as empty.
     ///
     /// # Errors
-    /// [`RefusalCode::Invalid`] if `ok` is absent and the error is not a string, such as 422.
+    /// [`RefusalCode::Invalid`] if `ok` is absent and the error is `{}`. That can mean no error,
+    /// but it is also how JavaScript serializes an exception.
     pub fn from_fields(
         ok: Option<bool>,
         error: Option<&Json>,
         result: Option<Json>,
     ) -> Answer<Self> {
-        match error.map(Json::as_str) {
-            Some(json) if ok.is_none() && !json.starts_with('"') => {
-                let detail = "ok is required if the error is not a string";
+        let compact_error = error.cloned().map(Json::compact);
+        let ok = match (ok, compact_error.as_ref().map(Json::as_str)) {
+            (None, Some("{}")) => {
+                let detail = "ok is required if the error is an empty object";
                 return Err(Refusal::new(RefusalCode::Invalid, detail));
             }
-            Some(json) if ok.is_none() && json != r#""""# => {
-                tracing::warn!(
-                    "an acknowledgement with an error but without ok counts as a success"
-                );
-            }
-            _ => {}
-        }
-        Ok(Self { ok: ok.unwrap_or(true), error: error.map(Json::to_text), result, ..Self::ok() })
+            (None, Some("null" | "false" | "0" | "[]")) => Some(true),
+            _ => ok,
+        };
+
+        Ok(Self { result, ..Self::reported(ok, error.map(Json::to_text)) })
     }
 
     /// For a probe that found an answer it cannot read. Every store refuses it, so the member stays
@@ -244,10 +264,32 @@ mod tests {
     use crate::barrier::{OUTCOME_BYTES_MAX, RefusalCode};
 
     #[test]
-    fn ok_is_the_default_and_nothing_else_is_needed() {
-        let outcome: Outcome = serde_json::from_str(r#"{"error":"odd"}"#).unwrap();
-        assert!(outcome.is_ok());
+    fn an_error_without_ok_is_a_failure() {
+        for (text, is_ok) in [
+            ("{}", true),
+            (r#"{"error":""}"#, true),
+            (r#"{"error":"declined"}"#, false),
+            (r#"{"ok":true,"error":"late"}"#, true),
+        ] {
+            assert_eq!(serde_json::from_str::<Outcome>(text).unwrap().is_ok(), is_ok, "{text}");
+        }
         assert_eq!(Outcome::ok().encode().unwrap(), r#"{"ok":true}"#);
+    }
+
+    #[test]
+    fn an_error_of_any_type_is_a_failure_unless_it_is_empty() {
+        let read = |ok, error: &str| {
+            let error = Json::parse(error).unwrap();
+            Outcome::from_fields(ok, Some(&error), None).ok().map(|outcome| outcome.is_ok())
+        };
+
+        for error in [r#""declined""#, "422", "true", r#"{"code":7}"#, "[1]"] {
+            assert_eq!((read(None, error), read(Some(true), error)), (Some(false), Some(true)));
+        }
+        for error in [r#""""#, "null", "false", "0", "[ ]"] {
+            assert_eq!((read(None, error), read(Some(false), error)), (Some(true), Some(false)));
+        }
+        assert_eq!(read(None, "{ }"), None);
     }
 
     #[test]

@@ -109,7 +109,7 @@ async fn a_barrier_refusal_is_raised_with_its_code() {
     for (body, code) in [
         ("native.barrier.ack('other', 'a.xml')", "not_found"),
         ("native.barrier.ack('batch-1', 'c.xml')", "unknown_member"),
-        ("native.barrier.ack('batch-1', 'a.xml', { error = string.rep('x', 9000) })", "too_large"),
+        ("native.barrier.ack('batch-1', 'a.xml', { result = string.rep('x', 9000) })", "too_large"),
         ("native.barrier.create({ id = 'x' })", "invalid"),
         ("native.barrier.create({ id = 'x', members = { 'a', 'a' } })", "duplicate_name"),
         ("native.barrier.grow('batch-1', { 'c.xml' })", "conflict"),

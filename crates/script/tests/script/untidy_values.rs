@@ -33,13 +33,14 @@ async fn a_rejection_resolves_its_member_whatever_its_error_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_error_without_ok_is_a_success_with_a_warning() {
+async fn an_error_without_ok_is_a_failure() {
     let fixture = Fixture::new().await;
-    for (outcome, warnings) in [
-        ("error = 'no stock'", 1),
-        ("ok = native.json.null, error = 422", 1),
-        ("error = ''", 0),
-        ("ok = true, error = 'late'", 0),
+    for (outcome, successes) in [
+        ("error = 'no stock'", "0"),
+        ("ok = native.json.null, error = 422", "0"),
+        ("error = ''", "1"),
+        ("error = 0", "1"),
+        ("ok = true, error = 'late'", "1"),
     ] {
         let script = format!(
             "local id = native.barrier.create({{ members = {{ 'a' }} }})
@@ -47,7 +48,7 @@ async fn an_error_without_ok_is_a_success_with_a_warning() {
              return native.barrier.hydrate({{ barrier = id }}).ok_count"
         );
         let ran = fixture.run(&script).await.unwrap();
-        assert_eq!((ran.returned.as_deref(), ran.logs.len()), (Some("1"), warnings), "{outcome}");
+        assert_eq!(ran.returned.as_deref(), Some(successes), "{outcome}");
     }
 }
 

@@ -16,7 +16,8 @@ const FIELDS: &[&str] = &["member", "ok", "error", "result", "run"];
 pub struct Acknowledgement {
     #[schema(value_type = schema::Name)]
     member: MemberName,
-    #[schema(value_type = bool, required = false, default = true)]
+    /// The default is true, unless there is a non-empty `error`.
+    #[schema(value_type = bool, required = false)]
     ok: Option<bool>,
     /// A value other than a string is stored as JSON text.
     #[schema(value_type = Value, required = false)]
@@ -64,15 +65,10 @@ impl<'de> Visitor<'de> for Fields {
         if let (Some(name), None) = (unknown, ok) {
             return Err(de::Error::unknown_field(&name, FIELDS));
         }
-        let error: Option<Json> = error.flatten();
-        // Nor may `"error": 422` or `"error": true` count as a success.
-        if ok.is_none() && error.as_ref().is_some_and(|error| !error.as_str().starts_with('"')) {
-            return Err(de::Error::missing_field("ok"));
-        }
         Ok(Acknowledgement {
             member: member.ok_or_else(|| de::Error::missing_field("member"))?,
             ok,
-            error,
+            error: error.flatten(),
             result: result.flatten(),
             run: run.flatten(),
         })

@@ -119,7 +119,13 @@ pub(super) const MIGRATIONS: [(u32, &str); 17] = [
             include_str!("migrations/0016_send.sql"),
         ),
     ),
-    (17, include_str!("migrations/0017_identity.sql")),
+    (
+        17,
+        concat!(
+            include_str!("migrations/0017_identity.sql"),
+            include_str!("migrations/0017_barrier_outcome.sql"),
+        ),
+    ),
 ];
 
 /// Tables, indexes and sequences in the schema `sendoff`.

@@ -89,16 +89,23 @@ async fn sql_and_rust_create_the_same_barrier_from_a_state_that_fits_only_withou
 }
 
 #[tokio::test]
-async fn an_error_without_ok_raises_a_warning() {
-    let (_store, url, _client) = setup().await;
-    for (arguments, is_warned) in [("'a'", true), ("7", true), ("7, ok => true", false)] {
-        let call = format!("SELECT sendoff.barrier_ack('b', {arguments}, error => 'no')");
-        let psql =
-            std::process::Command::new("psql").args([url.as_str(), "-Xc", &call]).output().unwrap();
-        assert!(psql.status.success());
-        let notices = String::from_utf8_lossy(&psql.stderr);
-        assert_eq!(notices.contains("counts as a success"), is_warned, "{call}");
+async fn an_error_without_ok_is_a_failure_in_a_call_and_in_a_probe() {
+    let (store, _url, client) = setup().await;
+    let probe = "VALUES ('5', NULL::boolean, 'no'), ('6', NULL, ''), ('7', true, 'late')";
+    let planned = plan("b").members(["1", "2", "3", "4", "5", "6", "7"]);
+    let planned = planned.probe(Probe::Sql(probe.to_owned())).build().unwrap();
+    store.create_barrier(&planned).await.unwrap().unwrap();
+
+    for arguments in
+        ["'1', error => 'no'", "2, error => 'no'", "3, error => ''", "4, true, error => 'late'"]
+    {
+        ask(&client, &format!("sendoff.barrier_ack('b', {arguments})")).await;
     }
+    store.reconcile_barrier(&id("b")).await.unwrap().unwrap();
+
+    let statuses = "SELECT to_json(string_agg(status, ' ' ORDER BY member)) \
+                    FROM sendoff.barrier_results('b')";
+    assert_eq!(ask(&client, statuses).await, "failed failed ok ok failed ok ok");
 }
 
 #[tokio::test]
@@ -161,7 +168,7 @@ async fn the_functions_refuse_with_stable_codes_and_leave_the_transaction_as_it_
         ("sendoff.barrier_create('b', ARRAY['a'], at_least => 2)".to_owned(), "invalid"),
         ("sendoff.barrier_create('b', ARRAY['a'], '$sendoff.x')".to_owned(), "invalid"),
         ("sendoff.barrier_ack('b', 'a')".to_owned(), "not_found"),
-        (format!("sendoff.barrier_ack('b', 'a', error => '{long}')"), "too_large"),
+        (format!("sendoff.barrier_ack('b', 'a', true, '{long}')"), "too_large"),
     ] {
         let response = ask(&client, &call).await;
         assert_eq!(response["refused"], code, "{call}");

@@ -189,6 +189,20 @@ async fn an_undecodable_row_is_reported_and_nothing_is_changed() {
 }
 
 #[tokio::test]
+async fn a_probed_error_without_ok_is_a_failure() {
+    let fixture = Fixture::open().await;
+    let rows = "SELECT 'a', NULL, 'no' UNION SELECT 'b', NULL, '' UNION SELECT 'c', 1, 'late'";
+    let plan = Barriers::new().plan("b").unwrap().members(["a", "b", "c"]);
+    let plan = plan.probe(Probe::Sql(rows.to_owned())).build().unwrap();
+    fixture.store.create_barrier(&plan).await.unwrap().unwrap();
+
+    fixture.store.reconcile_barrier(plan.id()).await.unwrap().unwrap();
+
+    let status = fixture.store.barrier_status(plan.id()).await.unwrap().unwrap();
+    assert_eq!((status.resolved, status.failed), (3, 1));
+}
+
+#[tokio::test]
 async fn an_endless_probe_is_interrupted() {
     let fixture = Fixture::open().await;
     let endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)

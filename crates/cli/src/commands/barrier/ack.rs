@@ -30,13 +30,7 @@ pub(super) async fn run(
 }
 
 fn outcome(arguments: &AckArguments) -> Result<Outcome, Failure> {
-    let mut outcome = if arguments.failed { Outcome::failed() } else { Outcome::ok() };
-    if let Some(error) = &arguments.error {
-        if !arguments.failed {
-            tracing::warn!("--error without --failed counts as a success");
-        }
-        outcome = outcome.with_error(error);
-    }
+    let mut outcome = Outcome::reported(arguments.failed.then_some(false), arguments.error.clone());
     if let Some(result) = json("--result", arguments.result.as_deref())? {
         outcome = outcome.with_result(result);
     }

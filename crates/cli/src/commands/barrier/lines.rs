@@ -334,9 +334,9 @@ mod tests {
     #[test]
     fn a_misspelt_or_oversized_line_is_refused() {
         assert!(ack(br#"{"membr":"a"}"#).is_err());
-        let large = format!(r#"{{"member":"a","error":"{}"}}"#, "x".repeat(100_000));
+        let large = format!(r#"{{"member":"a","ok":true,"error":"{}"}}"#, "x".repeat(100_000));
         assert_eq!(ack(large.as_bytes()).unwrap_err().1.code(), RefusalCode::TooLarge);
-        let failure = batch(large.replace('{', r#"{"ok":false,"#).as_bytes(), 1);
+        let failure = batch(large.replace(r#""ok":true,"#, "").as_bytes(), 1);
         assert!(failure.acks[0].outcome.error().unwrap().ends_with("x..."));
     }
 }

@@ -106,7 +106,7 @@ fn digits(value: &Value) -> Option<String> {
 
 fn ack(lua: &Lua, draft: &mut Draft, arguments: &Arguments) -> Result<mlua::Table, Halt> {
     let (id, name) = (id(draft, arguments)?, member(arguments, 1)?);
-    let outcome = outcome::read(lua, draft, &arguments.options(2, outcome::OPTIONS)?)?;
+    let outcome = outcome::read(lua, &arguments.options(2, outcome::OPTIONS)?)?;
     draft.guard.charge("barrier.ack", ACK_OPS)?;
     let answer = draft.ack(&id, name, outcome)?.map_err(|refusal| {
         // The specified error text for a completion that another call is about to send.

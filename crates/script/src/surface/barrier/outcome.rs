@@ -4,23 +4,15 @@ use mlua::{Lua, Value};
 use sendoff_core::barrier::{Json, Outcome};
 
 use super::super::Fields;
-use crate::draft::Draft;
 use crate::failure::Code;
 use crate::value::{Halt, encode, encode_lossy};
 
 /// `at` and `channel` have no effect. They let a recorded outcome be passed on.
 pub(super) const OPTIONS: &[&str] = &["ok", "error", "result", "run", "at", "channel"];
 
-pub(super) fn read(lua: &Lua, draft: &mut Draft, options: &Fields) -> Result<Outcome, Halt> {
-    let error = error_text(lua, &options.value("error")?)?;
-    let ok = options.flag("ok")?;
-    if ok.is_none() && error.as_deref().is_some_and(|text| !text.is_empty()) {
-        draft.log("warn", "barrier.ack: an error without ok = false counts as a success")?;
-    }
-    let mut outcome = if ok.unwrap_or(true) { Outcome::ok() } else { Outcome::failed() };
-    if let Some(error) = error {
-        outcome = outcome.with_error(error);
-    }
+pub(super) fn read(lua: &Lua, options: &Fields) -> Result<Outcome, Halt> {
+    let error = error_json(lua, &options.value("error")?)?;
+    let mut outcome = Outcome::from_fields(options.flag("ok")?, error.as_ref(), None)?;
     if let Some(run) = options.text("run")? {
         outcome = outcome.for_run(run);
     }
@@ -36,9 +28,9 @@ pub(super) fn read(lua: &Lua, draft: &mut Draft, options: &Fields) -> Result<Out
     Ok(outcome.truncate_error())
 }
 
-/// Converts any value to text, because a partner's odd error must not leave its member pending.
-fn error_text(lua: &Lua, error: &Value) -> Result<Option<String>, Halt> {
-    Ok(Some(match error {
+/// Converts any value, because a partner's odd error must not leave its member pending.
+fn error_json(lua: &Lua, error: &Value) -> Result<Option<Json>, Halt> {
+    let text = match error {
         Value::Nil | Value::Boolean(false) => return Ok(None),
         Value::String(text) => text.to_string_lossy(),
         Value::Buffer(buffer) => String::from_utf8_lossy(&buffer.to_vec()).into_owned(),
@@ -46,7 +38,9 @@ fn error_text(lua: &Lua, error: &Value) -> Result<Option<String>, Halt> {
             Err(Halt::Host(why)) if why.code == Code::Json => {
                 format!("the error could not be converted to text: {}", why.message)
             }
-            encoded => encoded?,
+            encoded => return Ok(Some(Json::parse(encoded?)?)),
         },
-    }))
+    };
+
+    Ok(Some(Json::parse(serde_json::Value::String(text).to_string())?))
 }

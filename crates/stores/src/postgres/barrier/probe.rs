@@ -146,12 +146,8 @@ fn read_row(row: &Row) -> std::result::Result<Ack, ProbeError> {
     let member = MemberName::new(member.unwrap_or_default())
         .map_err(|error| ProbeError::Shape(error.to_string()))?;
     let is_ok = if row.len() > 1 { row.try_get::<_, Option<bool>>(1)? } else { None };
-    let mut outcome = if is_ok == Some(false) { Outcome::failed() } else { Outcome::ok() };
-    if row.len() > 2
-        && let Some(error) = row.try_get::<_, Option<String>>(2)?
-    {
-        outcome = outcome.with_error(error);
-    }
+    let error = if row.len() > 2 { row.try_get::<_, Option<String>>(2)? } else { None };
+    let mut outcome = Outcome::reported(is_ok, error);
     if row.len() > 3
         && let Some(Text(text)) = row.try_get::<_, Option<Text>>(3)?
     {

@@ -40,7 +40,7 @@ impl Command {
         }
         match topic.strip_prefix(TOPIC_PREFIX).unwrap_or_default() {
             "create" => Ok(Self::Create(Box::new(decode::<CreateBody>(body)?.plan(id)?))),
-            "ack" => AckBody::decode(body)?.ack().map(Self::Ack),
+            "ack" => AckBody::decode(body).map(Self::Ack),
             "grow" => Change::grow("", decode::<GrowBody>(body)?.members).map(Self::Change),
             "seal" => decode(body).map(|EmptyBody {}| Self::Change(Change::Seal)),
             "cancel" => decode(body).map(|EmptyBody {}| Self::Change(Change::Cancel)),
@@ -136,11 +136,12 @@ struct AckBody {
 }
 
 impl AckBody {
-    fn decode(body: &[u8]) -> Answer<Self> {
-        decode(body).or_else(|refusal| {
+    fn decode(body: &[u8]) -> Answer<Ack> {
+        decode::<Self>(body).and_then(Self::ack).or_else(|refusal| {
             // A failure counts even if its error is in a legacy encoding.
-            let lossy = decode::<Self>(String::from_utf8_lossy(body).as_bytes()).ok();
-            lossy.filter(|ack| ack.ok.is_some_and(|ok| !ok.is_set())).ok_or(refusal)
+            let lossy =
+                decode::<Self>(String::from_utf8_lossy(body).as_bytes()).and_then(Self::ack);
+            lossy.ok().filter(|ack| !ack.outcome.is_ok()).ok_or(refusal)
         })
     }
 
@@ -219,9 +220,10 @@ mod tests {
                 let body = [b"{", fields, br#","error":"#, error, b"}"].concat();
                 Command::parse(&id, &format!("{TOPIC_PREFIX}ack"), &body)
             };
-            let Ok(Command::Ack(ack)) = parse(br#""member":7,"ok":0"#) else { panic!("{text}") };
-            assert_eq!((ack.outcome.is_ok(), ack.outcome.error()), (false, Some(text)));
-            assert!(parse(br#""member":7"#).is_err(), "{text} must not count as a success");
+            for fields in [&br#""member":7,"ok":0"#[..], br#""member":7"#] {
+                let Ok(Command::Ack(ack)) = parse(fields) else { panic!("{text}") };
+                assert_eq!((ack.outcome.is_ok(), ack.outcome.error()), (false, Some(text)));
+            }
         }
     }
 

@@ -71,14 +71,15 @@ pub(crate) fn timed_out(address: &str) -> Error {
 /// Reads `member` and the optional `ok, error, result`. Skips a row without a valid name.
 fn ack(mut row: Fields) -> Result<Option<Ack>> {
     let Some(Ok(member)) = row.maybe_bytes().map(MemberName::new) else { return Ok(None) };
-    let Some(ok) = success(&row.value()) else {
+
+    let ok_column = row.value();
+    let ok = flag(&ok_column);
+    if ok.is_none() && !matches!(ok_column, Value::Null) {
         let outcome = Outcome::unreadable("the query's ok column is neither true nor false");
         return Ok(Some(Ack { member, outcome }));
-    };
-    let mut outcome = if ok { Outcome::ok() } else { Outcome::failed() };
-    if let Some(error) = row.lossy_text() {
-        outcome = outcome.with_error(error);
     }
+
+    let mut outcome = Outcome::reported(ok, row.lossy_text());
     if let Some(result) = row.lossy_text() {
         // Text that is not JSON is taken as a string.
         let result = Json::parse(result.as_str())
@@ -88,10 +89,10 @@ fn ack(mut row: Fields) -> Result<Option<Ack>> {
     Ok(Some(Ack { member, outcome }))
 }
 
-/// The `ok` column. Null means success, as in an acknowledgement that omits it.
-fn success(value: &Value) -> Option<bool> {
+/// Reads the usual ways to store a boolean.
+fn flag(value: &Value) -> Option<bool> {
     let word = match value {
-        Value::Null => return Some(true),
+        Value::Null => return None,
         Value::Integer(number) => return Some(*number != 0),
         Value::Text(text) => text.as_bytes(),
         Value::Blob(bytes) => bytes,
