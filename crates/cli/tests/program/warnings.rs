@@ -1,4 +1,4 @@
-//! Valid patterns and cron expressions that probably do not mean what their author meant.
+//! Valid patterns that probably do not mean what their author meant.
 
 use serde_json::json;
 
@@ -58,27 +58,4 @@ fn a_worker_and_its_console_warn_of_a_pattern() {
     let port = listening_port(&application.relay);
     let page = text_with(port, "/console/messages?topic=orders*", &log_in(port, TOKEN));
     assert!(page.contains("matches literally"), "{page}");
-}
-
-#[test]
-fn a_worker_warns_of_a_long_step() {
-    let folder = Folder::with_store();
-    let options = json!({ "protocol": 3, "topics": [], "schedule": { "cron": "*/90 * L * *" } });
-    let application = Application::start_with(&folder, &options);
-    until("it warns", || application.relay.err().contains("cron_step_too_long"));
-}
-
-#[cfg(feature = "script")]
-#[test]
-fn a_host_warns_of_a_long_step() {
-    let folder = Folder::new();
-    std::fs::create_dir(folder.path("scripts")).unwrap();
-    folder.write("scripts/report.lua", "function on_schedule() end");
-    folder.write(
-        "host.toml",
-        "db.url = 'sqlite:host.db'\n[tenant.acme]\nscripts = 'scripts'\nschedule.report = '*/90 * L * *'",
-    );
-
-    let host = folder.start(&["host"]);
-    until("it warns", || host.err().contains("cron_step_too_long"));
 }

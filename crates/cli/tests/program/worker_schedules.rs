@@ -112,6 +112,7 @@ fn a_drain_runs_the_tick_that_it_names() {
 fn a_bad_schedule_is_refused_by_name() {
     let folder = Folder::with_store();
     for (cron, zone, expected) in [
+        ("*/90 * * * *", "UTC", "only its first value"),
         ("0 25 * * *", "UTC", "hour"),
         ("0 3 * * *", "Europe/Olso", "Europe/Olso"),
         ("0 0 30 2 *", "UTC", "date"),

@@ -163,7 +163,6 @@ async fn a_worker_without_ticks_runs_a_tick_that_it_is_given() -> Result<()> {
     let february: Timestamp = "2026-02-28T00:00:00Z".parse().unwrap();
     let month_ends = Schedule::cron("0 0 L * *")?;
     assert_eq!(month_ends.next_after(january), Some(february));
-    assert_eq!(month_ends.warning(), None);
 
     let (record, mut ticks) = watch::channel(Vec::new());
     let handler = move |delivery: worker::Delivery, _: Completion| {

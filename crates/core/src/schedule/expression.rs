@@ -37,8 +37,6 @@ struct Fields {
 #[derive(Debug, Clone, Eq)]
 pub(super) struct Expression {
     pub(super) text: String,
-    /// Why the expression probably does not do what its author meant.
-    pub(super) warning: Option<String>,
     fields: Fields,
 }
 
@@ -77,11 +75,10 @@ impl Expression {
             either_day: !days.starts_with('*') && !weekdays.starts_with('*'),
         };
 
-        let warning = [MINUTE, HOUR, DAY, MONTH, WEEKDAY]
-            .iter()
-            .zip(parts)
-            .find_map(|(field, part)| field.long_step_warning(part));
-        Ok(Self { text, warning, fields })
+        if fields.either_day {
+            refuse_week_of_month(days, weekdays)?;
+        }
+        Ok(Self { text, fields })
     }
 
     pub(super) fn has_every_hour(&self) -> bool {
@@ -136,6 +133,7 @@ impl Field {
         let mut bits = 0;
         for item in text.split(',') {
             bits |= self.item(item).ok_or_else(|| self.error(text, item))?;
+            self.refuse_long_step(item)?;
         }
         Ok(Values(bits))
     }
@@ -178,16 +176,19 @@ impl Field {
         Some(Vec::from_iter(names).join(","))
     }
 
-    /// A step does not carry over into the next field, so `*/90` in the minutes runs every hour.
-    fn long_step_warning(&self, text: &str) -> Option<String> {
-        let step_of = |item: &str| item.split_once('/')?.1.parse::<usize>().ok();
-        let item = text.split(',').find(|item| step_of(item) > Some(self.cycle()))?;
+    /// A step does not carry over into the next field, so `*/90` in the minutes would run every hour.
+    fn refuse_long_step(&self, item: &str) -> Result<()> {
+        let step = item.split_once('/').and_then(|(_, step)| step.parse::<usize>().ok());
+        if step.is_none_or(|step| step <= self.cycle()) {
+            return Ok(());
+        }
 
-        Some(format!(
-            "the {} {item:?} matches only its first value, because a step starts again after {} values",
+        let cause = format!(
+            "the {} {item:?} would match only its first value, because a step starts again after {} values",
             self.title,
             self.cycle()
-        ))
+        );
+        Err(Error::invalid(OPERATION, cause).advice("list the values, or use an interval"))
     }
 
     fn item(&self, item: &str) -> Option<u64> {
@@ -215,6 +216,24 @@ impl Field {
             .chain(text.parse().ok())
             .find(|value| (least..=self.max).contains(value))
     }
+}
+
+/// Spring and systemd require both day fields, so `1-7 * MON` is a common way to write the first Monday.
+/// In cron either may match, and it would run about ten times a month.
+fn refuse_week_of_month(days: &str, weekdays: &str) -> Result<()> {
+    let within_a_week = |item: &&str| {
+        let count = DAY.item(item).map_or(0, u64::count_ones);
+        item.contains('-') && !item.contains('/') && count <= 7
+    };
+    let Some(range) = days.split(',').find(within_a_week) else { return Ok(()) };
+
+    let cause = format!(
+        "the day of the month {range:?} with the day of the week {weekdays:?} would run whenever either matches"
+    );
+    Err(Error::invalid(OPERATION, cause).advice(
+        "to require both, write * as the day of the week and check the weekday in the handler; \
+         to accept either, list the days of the month with commas",
+    ))
 }
 
 fn invalid(what: String) -> Error {

@@ -44,7 +44,8 @@ impl Schedule {
     /// If neither day field starts with `*`, either may match. `@daily` and its relatives are accepted too.
     ///
     /// # Errors
-    /// [`crate::ErrorKind::Invalid`], naming the invalid field.
+    /// [`crate::ErrorKind::Invalid`], naming the invalid field. That includes two forms that would not run
+    /// when they seem to: a step longer than its field (`*/90`), and a week of the month with a weekday (`1-7 * MON`).
     pub fn cron(expression: &str) -> Result<Self> {
         Ok(Self(Times::Cron(Expression::parse(expression)?.into(), TimeZone::UTC)))
     }
@@ -83,15 +84,6 @@ impl Schedule {
                     .advice("use an IANA name, such as Europe/Oslo")
             })?;
         Ok(Self(Times::Cron(expression, zone)))
-    }
-
-    /// Why the schedule probably does not run when its author meant, as with `*/90 * * * *`.
-    #[must_use]
-    pub fn warning(&self) -> Option<&str> {
-        match &self.0 {
-            Times::Cron(expression, _) => expression.warning.as_deref(),
-            Times::Every { .. } => None,
-        }
     }
 
     /// The first tick that is later than this time. `None` if its date never comes.

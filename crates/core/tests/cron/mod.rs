@@ -46,7 +46,7 @@ fn ticks_follow_the_calendar() {
         ("0 0 13 * 5", "UTC", "2026-12-05T00:00 2026-12-11T00:00 2026-12-13T00:00"),
         ("0 0 * * SAT-SUN", "UTC", "2026-12-05T00:00 2026-12-06T00:00 2026-12-12T00:00"),
         ("0 0 * * 1/2", "UTC", "2026-12-05T00:00 2026-12-06T00:00"),
-        ("1/4294967295\u{a0}* * * *", "UTC", "2026-12-01T13:01 2026-12-01T14:01"),
+        ("1/60\u{a0}* * * *", "UTC", "2026-12-01T13:01 2026-12-01T14:01"),
         ("@monthly", "UTC", "2026-12-01T00:00 2027-01-01T00:00"),
     ] {
         let times = Vec::from_iter(times.split(' ').map(|at| format!("{at}Z").parse().unwrap()));
@@ -116,11 +116,23 @@ fn the_error_for_a_backward_range_gives_a_valid_list() {
 }
 
 #[test]
-fn only_a_step_longer_than_its_field_gets_a_warning() {
+fn a_step_longer_than_its_field_is_refused() {
     for cron in ["*/61 * * * *", "0 1,2/36 * * *", "0 0 */45 * *", "0 0 1 */18 *", "0 0 * * */8"] {
-        assert!(Schedule::cron(cron).unwrap().warning().is_some(), "{cron}");
+        let error = Schedule::cron(cron).unwrap_err().to_string();
+        assert!(error.contains("only its first value"), "{error}");
     }
     for cron in ["*/60 */24 */31 */12 */7", "*/45 * * * *", "@daily"] {
-        assert_eq!(Schedule::cron(cron).unwrap().warning(), None, "{cron}");
+        Schedule::cron(cron).unwrap();
+    }
+}
+
+#[test]
+fn a_week_of_the_month_with_a_weekday_is_refused() {
+    for cron in ["0 9 1-7 * MON", "0 9 8-14,22-28 * 2", "0 9 25-31 * FRI", "0 9 1-3 * MON-FRI"] {
+        let error = Schedule::cron(cron).unwrap_err().to_string();
+        assert!(error.contains("whenever either matches"), "{error}");
+    }
+    for cron in ["0 9 1-7 * *", "0 9 1,2,3,4,5,6,7 * MON", "0 9 13 * FRI", "0 9 1-15 * MON"] {
+        Schedule::cron(cron).unwrap();
     }
 }

@@ -37,10 +37,6 @@ impl Cron {
         self.schedule.to_string()
     }
 
-    pub(super) fn warning(&self) -> Option<&str> {
-        self.schedule.warning()
-    }
-
     /// The first scheduled minute after `at`.
     pub(super) fn next_after(&self, at: i64) -> Option<i64> {
         self.schedule.next_after(Timestamp::from_second(at * 60).ok()?).map(minute)

@@ -65,9 +65,6 @@ impl Schedule {
         if !cron.has_date() {
             tracing::warn!(tenant, script, "a schedule names a date that does not exist");
         }
-        if let Some(warning) = cron.warning() {
-            tracing::warn!(event = "cron_step_too_long", tenant, script, "{warning}");
-        }
 
         let position = Position::new(tenant, &script, cron.definition());
         Self {

@@ -7,7 +7,6 @@ use crate::error::Result;
 use crate::message::{RESERVED_PREFIX, TopicPattern};
 use crate::relay::Routes;
 use crate::relay::subscribers::listing;
-use crate::schedule::Schedule;
 use crate::store::delivery::{Listing, Peers, Subscribers, TargetsOf};
 use crate::store::{LiveRelay, RelayId};
 use crate::worker::setup::Setup;
@@ -89,20 +88,12 @@ pub(in crate::worker) async fn guess_relays(
     Ok(())
 }
 
-/// Warns of valid patterns and cron expressions that probably do not match what the user meant.
+/// Warns of valid patterns that probably do not match what the user meant.
 pub(in crate::worker) fn warn_of_mistakes(setup: &Setup) {
     setup.settings.warn_of_patterns();
 
     for subscriber in &setup.subscribers {
         subscriber.topics.iter().for_each(TopicPattern::log_warning);
-
-        if let Some(warning) = subscriber.schedule.as_ref().and_then(Schedule::warning) {
-            tracing::warn!(
-                event = "cron_step_too_long",
-                subscriber = subscriber.name.as_str(),
-                "{warning}; give the schedule an interval instead"
-            );
-        }
     }
 }
 

@@ -400,14 +400,13 @@ abstract class ListenerSuite extends Fixture {
     }
 
     @ParameterizedTest
-    @CsvSource({"0 9 1-7 * MON, true", "0 9 * * MON, false", "0 9 1-7 * *, false", "@daily, false"})
-    void aScheduleWithBothDayFieldsGetsAWarning(String cron, boolean warns) throws Exception {
+    @CsvSource({"0 9 1-7 * MON", "0 9 13 * FRI"})
+    void aScheduleWithBothDayFieldsFailsTheStart(String cron) {
         var monthly = new Object() {
             @SendoffSchedule(name = "monthly", cron = "${cron}")
             void run() {}
         };
-        String log = warnings(() -> other(monthly, Map.of("cron", cron, "sendoff.worker.enabled", false)).close());
-        assertEquals(warns, log.contains("monthly runs when either day field"));
+        assertStartFails("either day field", monthly, Map.of("cron", cron, "sendoff.worker.enabled", false));
     }
 
     @Test

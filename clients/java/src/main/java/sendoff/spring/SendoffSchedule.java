@@ -16,8 +16,7 @@ import org.springframework.transaction.annotation.Isolation;
  * <ul>
  * <li>It runs in one replica, not in every one.
  * <li>{@code cron} has five fields, without seconds: {@code 0 3 * * *} instead of {@code 0 0 3 * * *}.
- * <li>If both day fields are set, either may match, and the start warns of that. In {@code @Scheduled} both must match, so
- *     {@code 1-7 * MON} is the first Monday. Here, use {@code * * MON} and check the day of {@code tick.at()}.
+ * <li>Only one of the day fields may be set. For the first Monday, use {@code 1-7 * *} and check the weekday of {@code tick.at()}.
  * <li>The default zone is UTC, not the JVM's.
  * <li>{@code every = "5s"} is counted from the epoch, whereas {@code fixedRate = 5000} is counted from the start.
  * <li>A run may take a minute, unless you set {@code timeout}. {@code @Scheduled} has no time limit.

@@ -1,7 +1,5 @@
 package sendoff.spring;
 
-import static java.lang.System.Logger.Level.WARNING;
-
 import java.lang.reflect.Method;
 import java.time.Duration;
 import java.util.Arrays;
@@ -68,19 +66,20 @@ record Subscriptions(Worker worker, ApplicationContext context) {
         Assert.state(cron.isEmpty() != every.isEmpty(), "it must have exactly one of cron and every");
         Schedule when = cron.isEmpty() ? Schedule.every(DurationStyle.detectAndParse(every)) : Schedule.cron(cron);
         if (!zone.isEmpty()) when = when.zone(zone);
-        warnOfBothDayFields(resolve(given.name()), cron);
+        refuseBothDayFields(cron);
 
         Subscriber subscriber = worker.schedule(resolve(given.name()), when, (delivery, tick) -> handler.apply(delivery));
         duration(given.periodMax(), subscriber::periodMax);
         return subscriber;
     }
 
-    private static void warnOfBothDayFields(String name, String cron) {
+    /** An expression that was copied from {@code @Scheduled} would run on more days here. */
+    private static void refuseBothDayFields(String cron) {
         String[] fields = cron.strip().split("\\s+");
-        if (fields.length != 5 || fields[2].matches("[*?].*") || fields[4].matches("[*?].*")) return;
+        boolean hasBoth = fields.length == 5 && !fields[2].matches("[*?].*") && !fields[4].matches("[*?].*");
 
-        System.getLogger("sendoff").log(WARNING, "the schedule " + name + " runs when either day field matches, unlike @Scheduled;"
-            + " to require both, set the day of the month to * and check the day of tick.at()");
+        Assert.state(!hasBoth, "its cron would run when either day field matches, unlike @Scheduled;"
+            + " to require both, write * as the day of the week and check the weekday of tick.at(); for either, use two schedules");
     }
 
     private static void count(int value, IntConsumer option) {
