@@ -23,7 +23,7 @@ impl Cron {
         Ok(self)
     }
 
-    /// Whether to make up the latest call that was missed while no host ran. The default is `false`.
+    /// Whether to make up the latest call that was missed while no host ran. The default is `true`.
     ///
     /// No call is made up from before a host first ran this schedule with this option.
     #[must_use]
@@ -64,6 +64,6 @@ impl FromStr for Cron {
     /// # Errors
     /// [`sendoff_core::ErrorKind::Invalid`] naming the invalid field.
     fn from_str(text: &str) -> Result<Self> {
-        Ok(Self { schedule: Schedule::cron(text)?, makes_up: false })
+        Ok(Self { schedule: Schedule::cron(text)?, makes_up: true })
     }
 }

@@ -35,8 +35,8 @@ pub(super) struct Schedule {
     is_failing: bool,
 }
 
-/// Sends a message at each scheduled time, until the task is dropped. Times at which no host is
-/// running are skipped, except for the latest of a schedule that makes it up.
+/// Sends a message at each scheduled time, until the task is dropped. Of the times at which no
+/// host was running, the latest is made up, unless the schedule turns that off.
 pub(super) async fn run(mut schedules: Vec<Schedule>, steps: Arc<dyn StepStore>, wake: Wake) {
     let clock = Clock::system();
     let mut last = minute(clock.now());
@@ -151,13 +151,13 @@ mod tests {
 
     const HOURLY: &str = "0 * * * *";
 
-    fn schedule(cron: &str) -> Schedule {
-        Schedule::new("acme", "report".to_owned(), cron.parse().unwrap(), true)
+    fn skipping(cron: &str) -> Schedule {
+        let cron = cron.parse::<Cron>().unwrap().make_up(false);
+        Schedule::new("acme", "report".to_owned(), cron, true)
     }
 
     fn making_up(cron: &str) -> Schedule {
-        let cron = cron.parse::<Cron>().unwrap().make_up(true);
-        Schedule::new("acme", "report".to_owned(), cron, true)
+        Schedule::new("acme", "report".to_owned(), cron.parse().unwrap(), true)
     }
 
     fn empty_store() -> (tempfile::TempDir, SqliteStore) {
@@ -189,7 +189,7 @@ mod tests {
         for (host, started, expected, why) in [
             (making_up(HOURLY), 70, 0, "the schedule is new"),
             (making_up(HOURLY), 80, 0, "minute 60 came before it"),
-            (schedule(HOURLY), 250, 0, "the option is off"),
+            (skipping(HOURLY), 250, 0, "the option is off"),
             (making_up(HOURLY), 250, 1, "three calls were missed"),
             (with_forgotten_ids(), 260, 0, "it was made up before"),
             (making_up("30 * * * *"), 400, 0, "the schedule has changed"),
@@ -207,19 +207,19 @@ mod tests {
         assert_eq!(calls(&store, making_up(HOURLY), 70, 190).await, 2);
         assert_eq!(calls(&store, with_forgotten_ids(), 200, 200).await, 0);
 
-        assert_eq!(calls(&store, schedule(HOURLY), 200, 250).await, 1);
+        assert_eq!(calls(&store, skipping(HOURLY), 200, 250).await, 1);
         assert_eq!(calls(&store, with_forgotten_ids(), 260, 260).await, 0);
 
         // An older version leaves the position alone.
         let position = Position::new("acme", "unrelated", String::new());
-        assert_eq!(calls(&store, Schedule { position, ..schedule(HOURLY) }, 260, 310).await, 1);
+        assert_eq!(calls(&store, Schedule { position, ..skipping(HOURLY) }, 260, 310).await, 1);
         assert_eq!(calls(&store, making_up(HOURLY), 320, 320).await, 0);
         assert_eq!(calls(&store, with_forgotten_ids(), 330, 330).await, 0);
     }
 
     #[test]
     fn a_call_is_made_up_after_the_clock_jumps_by_days() {
-        for (mut monthly, due) in [(schedule("0 0 2 * *"), 0), (making_up("0 0 2 * *"), 1)] {
+        for (mut monthly, due) in [(skipping("0 0 2 * *"), 0), (making_up("0 0 2 * *"), 1)] {
             monthly.add_due(0, 70 * 1_440);
             assert_eq!(monthly.unsent.len(), due);
         }
@@ -235,7 +235,7 @@ mod tests {
     #[tokio::test]
     async fn a_call_whose_send_failed_is_sent_later_and_once() {
         let (_folder, store) = empty_store();
-        let mut hosts = [schedule("0 * * * *"), schedule("0 * * * *")];
+        let mut hosts = [skipping("0 * * * *"), skipping("0 * * * *")];
         for hourly in &mut hosts {
             hourly.add_due(59, 130);
             assert!(!hourly.send_due(&store).await, "the store has no tables yet");
@@ -249,7 +249,7 @@ mod tests {
 
     #[test]
     fn only_the_latest_calls_are_kept() {
-        let mut always = schedule("* * * * *");
+        let mut always = skipping("* * * * *");
         always.add_due(0, 30_000_000);
         assert_eq!((always.unsent.len(), always.unsent.back()), (UNSENT_MAX, Some(&30_000_000)));
     }
@@ -257,7 +257,7 @@ mod tests {
     #[test]
     fn a_date_that_does_not_exist_is_noticed() {
         for (cron, exists) in [("0 0 30 2 *", false), ("0 0 29 2 *", true), ("0 0 31 4 1", true)] {
-            assert_eq!(schedule(cron).cron.has_date(), exists, "{cron}");
+            assert_eq!(skipping(cron).cron.has_date(), exists, "{cron}");
         }
     }
 }

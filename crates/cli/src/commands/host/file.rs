@@ -318,7 +318,7 @@ mod tests {
         Acks = { url = "folder:buckets/Acks", events = false }
         [tenant.acme.schedule]
         nightly = "0 3 * * *"
-        weekly = { cron = "0 4 * * MON", zone = "Europe/Oslo", make_up = true }
+        weekly = { cron = "0 4 * * MON", zone = "Europe/Oslo", make_up = false }
     "#;
 
     #[tokio::test]
@@ -344,7 +344,7 @@ mod tests {
         let weekly: sendoff::script::host::Cron = "0 4 * * MON".parse().unwrap();
         assert_eq!(
             residents[0].schedules[1].1,
-            weekly.in_zone("Europe/Oslo").unwrap().make_up(true)
+            weekly.in_zone("Europe/Oslo").unwrap().make_up(false)
         );
     }
 

@@ -10,12 +10,7 @@ use serde::Deserialize;
 )]
 pub(super) enum ScheduleEntry {
     Expression(String),
-    Table {
-        cron: String,
-        zone: Option<String>,
-        #[serde(default)]
-        make_up: bool,
-    },
+    Table { cron: String, zone: Option<String>, make_up: Option<bool> },
 }
 
 impl ScheduleEntry {
@@ -23,7 +18,11 @@ impl ScheduleEntry {
         match self {
             Self::Expression(cron) => cron.parse(),
             Self::Table { cron, zone, make_up } => {
-                let cron = cron.parse::<Cron>()?.make_up(*make_up);
+                let mut cron = cron.parse::<Cron>()?;
+                if let Some(makes_up) = make_up {
+                    cron = cron.make_up(*makes_up);
+                }
+
                 match zone {
                     Some(zone) => cron.in_zone(zone),
                     None => Ok(cron),
