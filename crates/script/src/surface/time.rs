@@ -292,7 +292,23 @@ fn format(
         Format::Iso8601 => with("%Y-%m-%dT%H:%M:%S%.f%:z"),
         Format::Rfc2822 if is_moved => with("%a, %-d %b %Y %H:%M:%S %z"),
         Format::Rfc2822 => rfc2822::to_string(&local),
+        Format::Pattern(pattern) if at.as_second() == 0 && at.subsec_nanosecond() < 0 => {
+            with(&with_negative_zero(pattern))
+        }
         Format::Pattern(pattern) => with(pattern),
     };
     text.map_err(|error| error.to_string())
+}
+
+/// In the last second before 1970, `%s` is 0, which has no sign. A pattern that shows the fraction needs one.
+fn with_negative_zero(pattern: &str) -> String {
+    let mut directives = pattern.split("%%").flat_map(|part| part.split('%').skip(1));
+    let has_fraction = directives.any(|directive| {
+        directive.trim_start_matches(|c: char| !c.is_ascii_alphabetic()).starts_with(['f', 'N'])
+    });
+    if !has_fraction {
+        return pattern.to_owned();
+    }
+
+    Vec::from_iter(pattern.split("%%").map(|part| part.replace("%s", "-%s"))).join("%%")
 }

@@ -43,6 +43,9 @@ async fn one_instant_is_read_from_many_forms() {
 async fn times_are_formatted_in_a_zone() {
     assert_gives(&[
         ("time.format(1782909000)", r#""2026-07-01T12:30:00Z""#),
+        ("time.format(-0.25, { format = '%s%.f' })", r#""-0.25""#),
+        ("time.format(-1.25, { format = '%s%.f' })", r#""-1.25""#),
+        ("time.format(-0.25, { format = '%%s %s.%3f' })", r#""%s -0.250""#),
         (
             "time.format(1782909000.123, { zone = 'Europe/Berlin' })",
             r#""2026-07-01T14:30:00.123+02:00""#,
