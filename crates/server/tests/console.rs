@@ -1,11 +1,15 @@
 //! The console's sessions and forms, mounted under a prefix. The CLI's tests use a real browser.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use axum::Router;
 use sendoff_core::Message;
 use sendoff_core::backend::Store;
+use sendoff_core::barrier::Barriers;
+use sendoff_core::memory::MemoryStore;
 use sendoff_server::Api;
+use serde_json::json;
 
 use crate::admin::{BARRIERS, READER, admin, store_with_failures};
 use crate::service::{Response, Service, TOKEN};
@@ -172,4 +176,73 @@ async fn a_filter_narrows_the_quarantines_groups_and_the_consumers_list() {
     assert!(submit(&service, path, cookie, &form).await.text.contains("Discarded 1 message"));
     let page = service.raw("GET", &format!("{BASE}/quarantine?key=a"), cookie, "").await.text;
     assert!(page.contains(">billing<") && !page.contains(">mail<"), "{page}");
+}
+
+#[tokio::test]
+async fn a_discard_skips_what_was_requeued_after_it_was_shown() {
+    for (list, page) in [("messages", "/quarantine"), ("inbox", "/inbox")] {
+        let store = store_with_failures().await;
+        let service = start(&store).await;
+        let session @ (cookie, _) = &log_in(&service, TOKEN).await;
+
+        let page = service.raw("GET", &format!("{BASE}{page}"), cookie, "").await.text;
+        let pick = values(&page, r#"name="pick" value=""#).next().unwrap();
+        let path = |action: &str| format!("/confirm/{list}/{action}?pick={pick}&back=/");
+        let (_, discard) = ask(&service, &path("discard"), session).await;
+
+        let (_, requeue) = ask(&service, &path("requeue"), session).await;
+        let requeued = submit(&service, &path("requeue"), cookie, &requeue).await.text;
+        assert!(requeued.contains("Requeued 1 message"), "{requeued}");
+
+        let result = submit(&service, &path("discard"), cookie, &discard).await.text;
+        assert!(result.contains("Discarded 0 of 1 message"), "{result}");
+
+        let stale_tick = format!("{BASE}{}", path("discard"));
+        let question = service.raw("GET", &stale_tick, cookie, "").await.text;
+        assert!(question.contains("Nothing to discard"), "{question}");
+    }
+}
+
+#[tokio::test]
+async fn a_confirmation_is_refused_once_its_subject_has_changed() {
+    let store = store_with_failures().await;
+    let service = start(&store).await;
+    let session @ (cookie, _) = &log_in(&service, TOKEN).await;
+    let confirm = async |path: &str| {
+        let (_, form) = ask(&service, path, session).await;
+        assert_eq!(submit(&service, path, cookie, &form).await.status, 303, "{path}");
+    };
+    confirm("/confirm/pause?kind=key&name=k&reason=mine").await;
+    let plan = Barriers::new().plan("b").unwrap().members(["a"]).build().unwrap();
+    store.barriers().unwrap().create_barrier(&plan).await.unwrap().unwrap();
+
+    for (path, meanwhile) in [
+        ("/confirm/discard?reason=no_route", "/confirm/requeue?id=bad-2"),
+        ("/confirm/discard?consumer=mail&all=true", "/confirm/requeue?consumer=mail&all=true"),
+        ("/confirm/resume?kind=key&name=k", "/confirm/pause?kind=key&name=k&reason=theirs"),
+        ("/confirm/reopen?id=b", "/confirm/exclude?id=b&member=a"),
+    ] {
+        let (_, stale) = ask(&service, path, session).await;
+        confirm(meanwhile).await;
+
+        assert_eq!(submit(&service, path, cookie, &stale).await.status, 409, "{path}");
+        confirm(path).await;
+    }
+}
+
+#[tokio::test]
+async fn a_misspelt_subscriber_is_not_paused() {
+    let memory = Arc::new(MemoryStore::new());
+    let store =
+        Store::new(memory.clone()).with_pauses(memory.clone()).with_deliveries(memory.deliveries());
+    let service = start(&store).await;
+    let (cookie, csrf) = log_in(&service, TOKEN).await;
+
+    let path = "/confirm/pause?kind=subscriber&name=emial";
+    let question = service.raw("GET", &format!("{BASE}{path}"), &cookie, "").await;
+    assert!(question.text.contains("no subscriber with this name"), "{}", question.text);
+    assert_eq!(submit(&service, path, &cookie, &csrf).await.status, 404);
+    service.post("/teams/a/v1/pauses", json!({ "kind": "subscriber", "name": "emial" }), 404).await;
+
+    assert!(store.pauses().unwrap().pauses().await.unwrap().is_empty());
 }

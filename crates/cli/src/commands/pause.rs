@@ -3,7 +3,7 @@
 use sendoff::Error;
 use sendoff::relay::TARGET_DEFAULT;
 use sendoff::server::operations::{pauses, subscribers};
-use sendoff::store::delivery::{SubscriberStatus, Subscribers};
+use sendoff::store::delivery::SubscriberStatus;
 use sendoff::store::{PauseScope, PauseStatus};
 use serde_json::json;
 
@@ -26,9 +26,7 @@ pub(crate) async fn pause(
     store.check_schema().await?;
     let mut paused = scope.to_string();
     if let Some(name) = subscriber {
-        if !sendoff::worker::subscribers(&store).await?.topics.contains_key(name) {
-            return Err(Subscribers::not_found("pausing a subscriber").into());
-        }
+        pauses::require_subscriber(&store, name).await?;
         paused = format!("subscriber {name}");
     }
     warn_if_unknown(configuration, &store, &scope).await;

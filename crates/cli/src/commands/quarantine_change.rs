@@ -22,6 +22,13 @@ use crate::store::Store;
 /// A message's source, id and topic.
 type Name = [Option<String>; 3];
 
+/// A message as a confirmation saw it.
+#[derive(PartialEq, Eq)]
+struct Listed {
+    name: Name,
+    is_requeued: bool,
+}
+
 pub(super) async fn requeue(
     quarantine: Quarantine<'_>,
     arguments: &ResolveArguments,
@@ -78,11 +85,12 @@ async fn discard_messages(
 ) -> Result<RepairResult, Failure> {
     let mut consent = Ok(());
     let confirm = |preview: &Changed| {
-        if asks && preview.matched > 0 {
+        if preview.matched > 0 {
             consent = change_view::confirm(MessageAction::Discard, preview);
         }
         consent.is_ok()
     };
+    let confirm = asks.then_some(confirm);
     let result = resolve_listed(&*store.admin(), selection, Resolution::Discard, confirm).await;
     consent?;
     Ok(result.map_err(|error| store.explain(error))?)
@@ -94,7 +102,7 @@ async fn discard_named(
     quarantine: Quarantine<'_>,
     arguments: &ResolveArguments,
     asks: bool,
-    list: impl AsyncFn() -> Result<Vec<Name>, Error>,
+    list: impl AsyncFn() -> Result<Vec<Listed>, Error>,
 ) -> Result<RepairResult, Failure> {
     let names = match list().await {
         // An unreadable row must not keep a script from discarding it.
@@ -115,12 +123,12 @@ async fn discard_named(
         }
     }
     let result = change(quarantine, arguments, Resolution::Discard).await?;
-    log_deleted(MessageAction::Discard, names.iter().map(|name| json!(name)));
+    log_deleted(MessageAction::Discard, names.iter().map(|one| json!(one.name)));
     Ok(result)
 }
 
-fn question(names: &[Name]) -> String {
-    let row = |name: &Name| name.iter().map(|part| cell(part.as_deref())).collect();
+fn question(names: &[Listed]) -> String {
+    let row = |one: &Listed| one.name.iter().map(|part| cell(part.as_deref())).collect();
     let rows: Vec<Vec<String>> = names.iter().take(SHOWN_MAX).map(row).collect();
     let mut text = table(&["source", "id", "topic"], &rows);
     if names.len() > SHOWN_MAX {
@@ -132,15 +140,16 @@ fn question(names: &[Name]) -> String {
     text + &format!("would discard {bound}{} permanently", counted(names.len() as u64, "message"))
 }
 
-async fn rows(table: &Table, selection: &Selection) -> Result<Vec<Name>, Error> {
+async fn rows(table: &Table, selection: &Selection) -> Result<Vec<Listed>, Error> {
     let all = TableQuery::Quarantined(Selection::LIMIT_MAX);
     let query = table_id(which(selection)?)?.map_or(all, TableQuery::Id);
     let rows = table.backend.table_rows(&query).await?.into_iter();
     let rows = rows.filter(|row| row.state == "quarantined");
-    Ok(rows.map(|row| [row.source, Some(row.id), row.topic]).collect())
+    let names = rows.map(|row| [row.source, Some(row.id), row.topic]);
+    Ok(names.map(|name| Listed { name, is_requeued: false }).collect())
 }
 
-async fn deliveries(store: &Store, arguments: &ResolveArguments) -> Result<Vec<Name>, Error> {
+async fn deliveries(store: &Store, arguments: &ResolveArguments) -> Result<Vec<Listed>, Error> {
     let (consumer, id) = (inbox::consumer(&arguments.inbox)?, arguments.id.clone());
     let mut query = DeliveryQuery { consumer, id, after: 0, rows_max: 1_000 };
     let matches = |wanted: &Option<String>, found: &str| wanted.as_ref().is_none_or(|w| w == found);
@@ -153,7 +162,10 @@ async fn deliveries(store: &Store, arguments: &ResolveArguments) -> Result<Vec<N
         page.retain(|one| {
             matches(&arguments.source, &one.source) && matches(&arguments.reason, &one.reason)
         });
-        names.extend(page.into_iter().map(|one| [one.source, one.id, one.topic].map(Some)));
+        names.extend(page.into_iter().map(|one| Listed {
+            name: [one.source, one.id, one.topic].map(Some),
+            is_requeued: one.requeued_at.is_some(),
+        }));
     }
     Ok(names)
 }

@@ -331,6 +331,21 @@ fn at_a_terminal_only_a_yes_discards_and_only_what_was_listed() {
 }
 
 #[test]
+fn at_a_terminal_a_discard_skips_what_was_requeued_meanwhile() {
+    for discard in ["messages discard --state quarantined", "quarantine discard --all"] {
+        let folder = Folder::with_store();
+        send(&folder, &["first"]);
+        run(&folder, "messages quarantine first").ok();
+
+        let requeue = || drop(run(&folder, "messages retry first").ok());
+        let agreed = confirm(&folder, discard, "y\n", requeue);
+
+        assert!(agreed.out.contains("discarded 0 messages"), "{agreed:?}");
+        assert_eq!(listed(&folder, ""), ["first"]);
+    }
+}
+
+#[test]
 fn published_messages_are_listed_and_resent_by_key() {
     on_each_with_retention(|folder| {
         run(folder, "retention --keep 1h").ok();

@@ -201,6 +201,7 @@ impl Service {
                 Done::Resolved(self.resolve(*resolution, which).await?)
             }
             Action::Pause(which) => {
+                self.check_pause(which).await?;
                 let scope = which.scope()?;
                 if let PauseScope::Topic(pattern) = &scope {
                     pattern.log_warning();
@@ -232,6 +233,13 @@ impl Service {
                 Done::Demo { barrier: demo.press(button).await? }
             }
         })
+    }
+
+    pub(crate) async fn check_pause(&self, which: &PauseSelection) -> Result<()> {
+        if which.kind == "subscriber" {
+            pauses::require_subscriber(self.store()?, &which.name).await?;
+        }
+        Ok(())
     }
 
     async fn run_schedule(&self, name: &str) -> Result<QueuedTick> {

@@ -49,6 +49,11 @@ impl Service {
         Ok((barriers, next_after))
     }
 
+    pub(crate) async fn barrier_status(&self, id: &BarrierId) -> Result<Option<Status>> {
+        let status = self.read(self.store()?.barriers()?.barrier_status(id)).await?;
+        Ok(status.map(|status| Status { state_value: None, ..status }))
+    }
+
     pub(crate) async fn why(&self, id: &BarrierId) -> Result<Diagnosis> {
         let found = self.read(why::diagnose(self.store()?, id)).await?;
         let mut found = found.ok_or_else(|| Refusal::not_found(id))?;

@@ -109,6 +109,11 @@ impl Service {
         self.pauses.get(self.read(pauses::list_capped(store))).await
     }
 
+    /// Like [`Self::pauses`], but never from the cache.
+    pub(crate) async fn current_pauses(&self) -> Result<Vec<PauseStatus>> {
+        self.read(pauses::list_capped(self.store()?)).await
+    }
+
     pub(crate) fn history(&self) -> MutexGuard<'_, History> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,19 +1,19 @@
-//! `/console/confirm/ACTION?...`: GET says what would happen, and POST does it.
+//! `/console/confirm/ACTION?...`: GET says what would happen, and POST does it unless its subject has changed.
 //!
 //! Messages are changed here only as a whole quarantine group, or in an external table.
 
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 use sendoff_core::barrier::{BarrierId, Change, MemberName};
-use sendoff_core::store::{MessageAction, PauseScope, Place, Which};
+use sendoff_core::store::{MessageAction, PauseScope, Which};
 
 use super::context::{Context, Submission, with};
-use super::widgets::{is_irreversible, name, post_button};
-use super::{change, layout};
+use super::widgets::{is_irreversible, name};
+use super::{change, fingerprint, layout};
 use crate::admin::actions::{Action, Done, QuarantineSelection};
 use crate::admin::{Failure, Result, query};
 use crate::operations::display::{counted, qualified};
-use crate::operations::messages::{Selection, effect};
+use crate::operations::messages::effect;
 use crate::operations::quarantine::{Resolution, which};
 use crate::problem::Code;
 
@@ -21,9 +21,14 @@ pub(super) async fn ask(context: Context) -> Response {
     layout::page(&context, "Confirm", question(&context).await)
 }
 
-pub(super) async fn apply(Submission { context, .. }: Submission) -> Response {
+pub(super) async fn apply(Submission { context, picked }: Submission) -> Response {
     let applied = async {
         let action = parse(&context)?;
+        if !picked.is_empty() && picked != Box::pin(fingerprint::read(&context, &action)).await? {
+            let detail = "This has changed since you were asked, so nothing was done. Go back and look again.";
+            return Err(Failure::new(Code::Conflict, detail));
+        }
+
         let back = origin(&context, &action);
         Ok(match context.service.apply(&context.user, action).await? {
             Done::Demo { barrier: Some(id) } => context.url("/barriers", &[("id", &id)]),
@@ -95,11 +100,13 @@ struct Question {
     effect: String,
     /// The count that a discard must not exceed.
     at_most: Option<u64>,
+    fingerprint: String,
 }
 
 async fn question(context: &Context) -> Result<Markup> {
     let action = parse(context)?;
-    let Question { label, subject, effect, at_most } = describe(context, &action).await?;
+    let Question { label, subject, effect, at_most, fingerprint } =
+        Box::pin(describe(context, &action)).await?;
     let mut url =
         format!("{}?{}", context.url(context.path(), &[]), context.uri.query().unwrap_or_default());
     if let Some(count) = at_most {
@@ -113,7 +120,7 @@ async fn question(context: &Context) -> Result<Markup> {
             p { (effect) }
             div.actions {
                 a.button #back href=(origin(context, &action)) autofocus { "Go back" }
-                (post_button(context, &url, class, &label))
+                (change::form(context, &url, &[fingerprint], class, &label))
             }
         }
     })
@@ -121,7 +128,9 @@ async fn question(context: &Context) -> Result<Markup> {
 
 async fn describe(context: &Context, action: &Action) -> Result<Question> {
     let (label, subject, effect) = match action {
-        Action::Resolve(resolution, group) => return resolve(context, *resolution, group).await,
+        Action::Resolve(resolution, group) => {
+            return resolve(context, action, *resolution, group).await;
+        }
         Action::Resend(_) => (
             "Run the handler again",
             format!("{} for {}", context.parameter("id"), context.parameter("subscriber")),
@@ -184,7 +193,19 @@ async fn describe(context: &Context, action: &Action) -> Result<Question> {
         ),
         _ => return Err(Failure::invalid("use the buttons on the overview")),
     };
-    Ok(Question { label: label.to_owned(), subject, effect: effect.to_owned(), at_most: None })
+
+    if let Action::Pause(which) = action {
+        context.service.check_pause(which).await?;
+    }
+
+    let fingerprint = fingerprint::read(context, action).await?;
+    Ok(Question {
+        label: label.to_owned(),
+        subject,
+        effect: effect.to_owned(),
+        at_most: None,
+        fingerprint,
+    })
 }
 
 fn scope(scope: &PauseScope) -> String {
@@ -193,6 +214,7 @@ fn scope(scope: &PauseScope) -> String {
 
 async fn resolve(
     context: &Context,
+    asked: &Action,
     resolution: Resolution,
     group: &QuarantineSelection,
 ) -> Result<Question> {
@@ -215,11 +237,11 @@ async fn resolve(
             subject: format!("{subject}, of consumer {consumer}"),
             effect: change::effect_on_consumers(resolution).to_owned(),
             at_most: None,
+            fingerprint: fingerprint::read(context, asked).await?,
         });
     }
-    let (state, limit) = (Some(Place::Quarantined.as_str().to_owned()), Some(Selection::LIMIT_MAX));
-    let selection = Selection { state, limit, all: false, ..selection };
-    let found = context.service.preview(action, &selection).await?;
+
+    let found = fingerprint::preview(context, action, group).await?;
     let (count, is_capped) = (counted(found.matched, "message"), found.next_after.is_some());
     let is_guarded = resolution == Resolution::Discard && !is_capped && group.id.is_none();
     Ok(Question {
@@ -230,5 +252,6 @@ async fn resolve(
             held => format!("{effect} This releases {}.", counted(held, "held message")),
         },
         at_most: is_guarded.then_some(found.matched),
+        fingerprint: fingerprint::of_group(context, &found),
     })
 }

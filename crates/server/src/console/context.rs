@@ -144,7 +144,7 @@ pub(super) fn with(url: &str, name: &str, value: impl AsRef<[u8]>) -> String {
 /// A request that posted its session's CSRF token.
 pub(super) struct Submission {
     pub(super) context: Context,
-    /// The messages that a confirmation listed, separated by spaces.
+    /// What a confirmation showed: its messages, separated by spaces, or its subject's fingerprint.
     pub(super) picked: String,
 }
 

@@ -7,9 +7,11 @@ mod change;
 mod confirm;
 mod context;
 mod filter;
+mod fingerprint;
 mod layout;
 mod login;
 mod pages;
+mod pick;
 mod rows;
 mod widgets;
 
@@ -27,8 +29,8 @@ use crate::admin::Service;
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                       connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
-/// Enough for the seqs of the largest selection.
-const PICKED_BYTES_MAX: usize = 256 << 10;
+/// Enough for the seqs and states of the largest selection.
+const PICKED_BYTES_MAX: usize = 384 << 10;
 
 pub(crate) fn router(service: Arc<Service>) -> Router {
     pages::routes()

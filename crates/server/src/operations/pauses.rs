@@ -1,7 +1,7 @@
-//! Lists and ends pauses.
+//! Lists, checks and ends pauses.
 
 use sendoff_core::backend::Store;
-use sendoff_core::store::delivery::SubscriberStatus;
+use sendoff_core::store::delivery::{SubscriberStatus, Subscribers};
 use sendoff_core::store::{PauseScope, PauseStatus};
 use sendoff_core::{Error, ErrorKind, Result};
 
@@ -29,6 +29,14 @@ pub(crate) fn is_capped(pause: &PauseStatus) -> bool {
 pub fn shown_kind(pause: &PauseStatus, subscribers: &[SubscriberStatus]) -> &'static str {
     let names_subscriber = subscribers.iter().any(|subscriber| subscriber.name == pause.name);
     if pause.kind == "target" && names_subscriber { "subscriber" } else { pause.kind }
+}
+
+/// Refuses to pause a name that no subscriber has, because the one that was meant would keep running.
+pub async fn require_subscriber(store: &Store, name: &str) -> Result<()> {
+    if sendoff_core::worker::subscribers(store).await?.topics.contains_key(name) {
+        return Ok(());
+    }
+    Err(Subscribers::not_found("pausing a subscriber"))
 }
 
 /// Ends one pause, which must exist, or all. Returns how many ended.

@@ -89,28 +89,33 @@ pub async fn resolve(
             Resolution::Discard => admin.discard(&which(selection)?).await,
         };
     }
-    resolve_listed(admin, selection, resolution, |_| true).await
+    resolve_listed(admin, selection, resolution, None::<fn(&Changed) -> bool>).await
 }
 
 /// Like [`resolve`], but always lists the messages, so that the discarded ones are logged. It stops
-/// at the first list that `confirm` rejects.
+/// at the first list that `confirm` rejects, and skips what has left the quarantine while it asked.
 pub async fn resolve_listed(
     admin: &dyn OutboxAdmin,
     selection: &Selection,
     resolution: Resolution,
-    mut confirm: impl FnMut(&Changed) -> bool,
+    mut confirm: Option<impl FnMut(&Changed) -> bool>,
 ) -> Result<RepairResult> {
     let (mut selection, mut total) = (selection.clone(), RepairResult::default());
     loop {
-        let selected = match (select(admin, &selection, resolution).await, &selection.id) {
+        let mut selected = match (select(admin, &selection, resolution).await, &selection.id) {
             (Err(error), Some(id)) if error.kind() == ErrorKind::NotFound => {
                 return Err(not_quarantined(id));
             }
             (selected, _) => selected?,
         };
-        if !confirm(&selected.preview()) {
-            return Ok(total);
+
+        if let Some(confirm) = &mut confirm {
+            if !confirm(&selected.preview()) {
+                return Ok(total);
+            }
+            selected.skip_changed(admin).await?;
         }
+
         let changed = messages::apply(admin, selected, messages::WAIT).await?;
         total.messages += changed.changed;
         total.released += changed.released;

@@ -33,10 +33,11 @@ pub(super) async fn run(
         return Err(error.advice("see what it selects with --dry-run, then pass --yes").into());
     }
     let selected = messages::select(&*admin, Some(store), action, &selection).await;
-    let selected = selected.map_err(|error| store.explain(error))?;
+    let mut selected = selected.map_err(|error| store.explain(error))?;
     let mut result = selected.preview();
     if asks && result.matched > 0 {
         confirm(action, &result)?;
+        selected.skip_changed(&*admin).await.map_err(|error| store.explain(error))?;
     }
     if !arguments.dry_run {
         let changed = messages::apply(&*admin, selected, wait).await;
@@ -109,6 +110,7 @@ fn selection(arguments: &ChangeArguments) -> Selection {
         after: arguments.after.clone(),
         limit: Some(arguments.limit).filter(|limit| *limit != Selection::LIMIT_DEFAULT),
         dry_run: arguments.dry_run,
+        ..Selection::default()
     }
 }
 

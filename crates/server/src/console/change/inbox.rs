@@ -9,6 +9,7 @@ use crate::admin::inbox::InboxQuery;
 use crate::admin::{Failure, Result};
 use crate::console::context::Context;
 use crate::console::filter::Filter;
+use crate::console::pick::InboxPick;
 use crate::console::widgets::{badge, capitalised, name};
 use crate::operations::inbox::InboxMessage;
 use crate::operations::quarantine::Resolution;
@@ -21,10 +22,10 @@ pub(super) async fn propose(
     context: &Context,
     resolution: Resolution,
     filter: &Filter,
-    positions: Vec<i64>,
+    picks: Vec<InboxPick>,
 ) -> Result<Proposal> {
     let mut notes = vec![effect(resolution).to_owned()];
-    let messages = if positions.is_empty() {
+    let messages = if picks.is_empty() {
         let query = InboxQuery { limit: Some(MESSAGES_MAX), ..filter.inbox() };
         let page = context.service.inbox_quarantine(query).await?;
         if page.next_after.is_some() {
@@ -32,13 +33,13 @@ pub(super) async fn propose(
         }
         page.messages
     } else {
-        find(context, &positions).await?
+        find(context, &picks).await?
     };
     let (mut picked, mut rows) = (Vec::new(), Vec::new());
     for message in messages {
-        let status = refusal(resolution, &message).unwrap_or_else(|| {
-            picked.push(message.n.to_string());
-            badge("bad", "Quarantined")
+        let status = refusal(resolution, &message, &picks).unwrap_or_else(|| {
+            picked.push(InboxPick::of(&message).to_string());
+            if message.requeued { badge("info", "Requeued") } else { badge("bad", "Quarantined") }
         });
         rows.push(row(message, &status));
     }
@@ -52,9 +53,14 @@ pub(in crate::console) fn effect(resolution: Resolution) -> &'static str {
     }
 }
 
-fn refusal(resolution: Resolution, message: &InboxMessage) -> Option<Markup> {
+fn refusal(resolution: Resolution, message: &InboxMessage, picks: &[InboxPick]) -> Option<Markup> {
+    let was_quarantined = picks.iter().any(|pick| pick.position == message.n && !pick.is_requeued);
+
     match resolution {
         Resolution::Requeue if message.requeued => Some(badge("", "Already requeued")),
+        Resolution::Discard if message.requeued && was_quarantined => {
+            Some(badge("", "Requeued meanwhile"))
+        }
         _ => None,
     }
 }
@@ -62,11 +68,16 @@ fn refusal(resolution: Resolution, message: &InboxMessage) -> Option<Markup> {
 pub(super) async fn apply(
     context: &Context,
     resolution: Resolution,
-    positions: Vec<i64>,
+    picks: Vec<InboxPick>,
 ) -> Result<Report> {
-    let (verb, confirmed) = (capitalised(resolution.past_tense()), positions.len() as u64);
+    let (verb, confirmed) = (capitalised(resolution.past_tense()), picks.len() as u64);
     let (mut changed, mut rows) = (0, Vec::new());
-    for message in find(context, &positions).await? {
+    for message in find(context, &picks).await? {
+        if let Some(status) = refusal(resolution, &message, &picks) {
+            rows.push(row(message, &status));
+            continue;
+        }
+
         let which = QuarantineSelection {
             consumer: Some(message.consumer.clone()),
             source: Some(message.source.clone()),
@@ -80,8 +91,7 @@ pub(super) async fn apply(
                     badge("good", &verb)
                 }
                 Err(failure) if matches!(failure.code, Code::NotFound | Code::Invalid) => {
-                    refusal(resolution, &message)
-                        .unwrap_or_else(|| badge("", "No longer quarantined"))
+                    badge("", "No longer quarantined")
                 }
                 Err(failure) => {
                     let detail =
@@ -96,12 +106,12 @@ pub(super) async fn apply(
     Ok(Report { verb, changed, confirmed, notes: Vec::from_iter(notes), rows, again: Vec::new() })
 }
 
-async fn find(context: &Context, positions: &[i64]) -> Result<Vec<InboxMessage>> {
-    if positions.len() > MESSAGES_MAX as usize {
+async fn find(context: &Context, picks: &[InboxPick]) -> Result<Vec<InboxMessage>> {
+    if picks.len() > MESSAGES_MAX as usize {
         return Err(Failure::invalid(format!("Select at most {MESSAGES_MAX} messages.")));
     }
     let mut found = Vec::new();
-    for &n in positions {
+    for &InboxPick { position: n, .. } in picks {
         let query =
             InboxQuery { after: Some(n.saturating_sub(1)), limit: Some(1), ..Default::default() };
         let first = context.service.inbox_quarantine(query).await?.messages.pop();

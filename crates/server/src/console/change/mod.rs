@@ -1,7 +1,7 @@
 //! `/console/confirm/LIST/ACTION?...`: changes the ticked messages of a list, or a filter's matches.
 //!
-//! GET finds the messages and puts their positions in its form. POST changes only those, so nothing
-//! that arrives in between is touched.
+//! GET finds the messages and puts their positions and states in its form. POST changes only those, so
+//! nothing that arrives or changes its state in between is touched.
 
 mod inbox;
 mod outbox;
@@ -24,6 +24,7 @@ use crate::problem::Code;
 
 pub(super) use inbox::effect as effect_on_consumers;
 pub(super) use outbox::REQUEUE_EFFECT;
+pub(super) use view::form;
 
 enum Change {
     Outbox(MessageAction),
@@ -68,9 +69,7 @@ async fn result(context: &Context, picked: &str) -> Result<Markup> {
         return Err(nothing_selected());
     }
     let report = match change {
-        Change::Outbox(action) => {
-            outbox::apply(context, button, action, &filter, parsed(&picks)?).await?
-        }
+        Change::Outbox(action) => outbox::apply(context, button, action, parsed(&picks)?).await?,
         Change::Resend => published::apply(context, parsed(&picks)?).await?,
         Change::Inbox(resolution) => inbox::apply(context, resolution, parsed(&picks)?).await?,
     };

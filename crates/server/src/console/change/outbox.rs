@@ -9,6 +9,7 @@ use crate::admin::actions::{Action, Done};
 use crate::admin::{Failure, Result};
 use crate::console::context::Context;
 use crate::console::filter::Filter;
+use crate::console::pick::OutboxPick;
 use crate::console::rows::{Button, state_badge};
 use crate::console::widgets::{badge, capitalised};
 use crate::operations::messages::{Affected, Changed, Selection, effect, explain, past_tense};
@@ -23,9 +24,9 @@ pub(super) async fn propose(
     button: Button,
     action: MessageAction,
     filter: &Filter,
-    seqs: Vec<i64>,
+    picks: Vec<OutboxPick>,
 ) -> Result<Proposal> {
-    let selection = Selection { seqs, ..filter.selection() };
+    let selection = narrowed(filter.selection(), &picks);
     let found = match context.service.preview(action, &selection).await {
         Err(failure) if failure.code == Code::NotFound => Changed::default(),
         found => found?,
@@ -43,7 +44,8 @@ pub(super) async fn propose(
     if found.left > 0 || found.next_after.is_some() {
         notes.push("More messages may match. Repeat this afterwards for the rest.".to_owned());
     }
-    let picked = found.seqs.iter().map(ToString::to_string).collect();
+    let matches = found.seqs.into_iter().zip(found.states);
+    let picked = matches.map(|(seq, state)| OutboxPick { seq, state }.to_string()).collect();
     Ok(Proposal {
         picked,
         notes,
@@ -55,13 +57,10 @@ pub(super) async fn apply(
     context: &Context,
     button: Button,
     action: MessageAction,
-    filter: &Filter,
-    seqs: Vec<i64>,
+    picks: Vec<OutboxPick>,
 ) -> Result<Report> {
-    let confirmed = seqs.len() as u64;
-    // States and errors change with every attempt, but leaving the quarantine is someone's decision.
-    let state = filter.query.state.clone().filter(|_| filter.state() == Some(Place::Quarantined));
-    let change = Action::Change(action, Selection { seqs, state, ..Selection::default() });
+    let confirmed = picks.len() as u64;
+    let change = Action::Change(action, narrowed(Selection::default(), &picks));
     let Done::Changed(done) = context.service.apply(&context.user, change).await? else {
         return Err(Failure::new(Code::Unavailable, "the change has no result"));
     };
@@ -80,8 +79,17 @@ pub(super) async fn apply(
         notes.push(format!("{} had left the outbox or changed state.", grouped(done.skipped)));
     }
     let rows = done.messages.into_iter().map(|message| row(message, &verb)).collect();
-    let again = done.seqs.iter().map(ToString::to_string).collect();
+    let in_flight = done.seqs.into_iter().map(|seq| OutboxPick { seq, state: Place::Postponed });
+    let again = in_flight.map(|pick| pick.to_string()).collect();
     Ok(Report { verb, changed: done.changed, confirmed, notes, rows, again })
+}
+
+/// Limits a selection to the picked messages, as long as they are in the states that were shown.
+fn narrowed(selection: Selection, picks: &[OutboxPick]) -> Selection {
+    let seqs = picks.iter().map(|pick| pick.seq).collect();
+    let shown = picks.iter().map(|pick| (pick.seq, pick.state)).collect();
+
+    Selection { seqs, shown, ..selection }
 }
 
 fn row(message: Affected, done: &str) -> Row {

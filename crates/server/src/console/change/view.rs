@@ -97,7 +97,13 @@ impl Report {
     }
 }
 
-fn form(context: &Context, url: &str, picked: &[String], class: &str, label: &str) -> Markup {
+pub(in crate::console) fn form(
+    context: &Context,
+    url: &str,
+    picked: &[String],
+    class: &str,
+    label: &str,
+) -> Markup {
     html! {
         form method="post" action=(url) {
             input type="hidden" name="csrf" value=(context.csrf_token());

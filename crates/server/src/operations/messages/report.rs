@@ -28,6 +28,9 @@ pub struct Changed {
     pub warning: Option<&'static str>,
     /// In a dry run, exactly the matches. Otherwise the messages in flight.
     pub seqs: Vec<i64>,
+    /// In a dry run, the state of each of the `seqs`.
+    #[serde(skip)]
+    pub states: Vec<Place>,
     /// Up to 100 of the selected messages: in a dry run the matches first, otherwise last.
     #[schema(inline)]
     pub messages: Vec<Affected>,

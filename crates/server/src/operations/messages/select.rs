@@ -62,6 +62,9 @@ pub struct Selection {
     /// Change nothing, and return the matches.
     #[serde(default)]
     pub dry_run: bool,
+    /// The states in which an operator saw the `seqs`. A message that has left its state is skipped.
+    #[serde(skip)]
+    pub shown: BTreeMap<i64, Place>,
 }
 
 impl Selection {
@@ -162,7 +165,7 @@ pub async fn select(
             selected.add(message);
         }
     } else if !selection.seqs.is_empty() {
-        selected.add_seqs(admin, &filter, &selection.seqs).await?;
+        selected.add_seqs(admin, &filter, &selection.seqs, &selection.shown).await?;
     } else {
         if is_broad && action == MessageAction::Cancel {
             filter.state = Some(Place::DueLater);
@@ -240,6 +243,13 @@ pub fn can_change(store: &Store, state: Place) -> bool {
     state == Place::Quarantined || store.pauses().is_ok()
 }
 
+/// Whether a decision about a message in the state `shown` still holds. A message that is being
+/// tried changes its state with every attempt, so only its quarantine counts as a change.
+fn is_as_shown(shown: Place, now: Place) -> bool {
+    let was_being_tried = matches!(shown, Place::Ready | Place::Retrying | Place::Postponed);
+    if was_being_tried { now != Place::Quarantined } else { now == shown }
+}
+
 /// What the store would answer. It decides again when the action runs.
 fn refusal(action: MessageAction, state: Place) -> Option<ActionOutcome> {
     match (action, state) {
@@ -264,10 +274,26 @@ impl Selected {
             matched: self.matches.len() as u64,
             released: if releases { released.sum() } else { 0 },
             seqs: self.matches.keys().copied().collect(),
+            states: self.matches.values().map(|message| message.state).collect(),
             messages: named.cloned().collect(),
             next_after: self.rest.next_after.clone(),
             ..self.rest
         }
+    }
+
+    /// Skips the matches that have changed their state since they were selected, as they may while
+    /// an operator reads a confirmation.
+    pub async fn skip_changed(&mut self, admin: &dyn OutboxAdmin) -> Result<()> {
+        let matches = std::mem::take(&mut self.matches);
+        let shown = BTreeMap::from_iter(matches.into_iter().map(|(seq, one)| (seq, one.state)));
+        let seqs = Vec::from_iter(shown.keys().copied());
+        let filter = Selection { all: true, ..Selection::default() }.filter()?;
+
+        let skipped_before = self.rest.skipped;
+        self.held.clear();
+        self.add_seqs(admin, &filter, &seqs, &shown).await?;
+        self.rest.skipped += skipped_before;
+        Ok(())
     }
 
     fn refusal(&self, status: &MessageStatus) -> Option<ActionOutcome> {
@@ -351,6 +377,7 @@ impl Selected {
         admin: &dyn OutboxAdmin,
         filter: &MessageFilter,
         seqs: &[i64],
+        shown: &BTreeMap<i64, Place>,
     ) -> Result<()> {
         let seqs = Vec::from_iter(BTreeSet::from_iter(seqs.iter().copied()));
         for chunk in seqs.chunks(PAGE_ROWS as usize) {
@@ -359,7 +386,11 @@ impl Selected {
             filter.seqs = chunk.to_vec();
             // A store that cannot look up seqs scans for them.
             for _ in 0..SPARE_PAGES {
-                let page = admin.browse(&filter).await?;
+                let mut page = admin.browse(&filter).await?;
+                page.messages.retain(|ListedMessage { status, .. }| {
+                    let before = status.seq.and_then(|seq| shown.get(&seq));
+                    before.is_none_or(|before| is_as_shown(*before, status.place))
+                });
                 page.messages.into_iter().for_each(|message| self.add(message));
                 let Some(next) = page.next.filter(|_| page.capped) else { break };
                 filter.continue_after(next);

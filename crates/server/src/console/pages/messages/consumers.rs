@@ -9,6 +9,7 @@ use crate::admin::inbox::{InboxQuarantine, InboxQuery};
 use crate::admin::{Failure, Result};
 use crate::console::context::{Context, with};
 use crate::console::filter::Filter;
+use crate::console::pick::InboxPick;
 use crate::console::rows::{Button, entry};
 use crate::console::widgets::{action, badge, empty, name, or_dash, pager, table, time};
 use crate::operations::inbox::InboxMessage;
@@ -38,7 +39,7 @@ fn list(context: &Context, filter: &Filter, page: &InboxQuarantine, pager: &Mark
     let can_change = context.is_operator() && !page.messages.is_empty();
     let rows = page.messages.iter().map(|message| {
         let of_consumer = Filter { consumer: Some(message.consumer.clone()), ..filter.clone() };
-        let pick = can_change.then(|| message.n.to_string());
+        let pick = can_change.then(|| InboxPick::of(message).to_string());
         [
             entry(context, pick, (&message.id, &message.source), message.error.as_deref()),
             html! { a href=(of_consumer.url(context, "/inbox")) { (name(&message.consumer)) } },

@@ -11,6 +11,7 @@ use super::{consumers, outcomes};
 use crate::admin::Result;
 use crate::console::context::Context;
 use crate::console::filter::Filter;
+use crate::console::pick::InboxPick;
 use crate::console::rows::{Button, filter_link, identity, message_badge};
 use crate::console::widgets::{
     action, capitalised, capped, empty, facts, field, name, prose, time,
@@ -189,7 +190,7 @@ fn contents(context: &Context, message: &Message) -> Markup {
 }
 
 fn of_consumer(context: &Context, message: &InboxMessage) -> Markup {
-    let pick = message.n.to_string();
+    let pick = InboxPick::of(message).to_string();
     html! {
         article.card {
             header {

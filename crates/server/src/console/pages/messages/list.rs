@@ -9,6 +9,7 @@ use super::outcomes;
 use crate::admin::Result;
 use crate::console::context::{Context, with};
 use crate::console::filter::Filter;
+use crate::console::pick::OutboxPick;
 use crate::console::rows::{Button, entry, filter_link, message_badge, task};
 use crate::console::widgets::{capitalised, capped, empty, name, or_dash, pager, table, time};
 use crate::operations::messages::{Message, MessageQuery, Messages, SCAN_MAX};
@@ -43,7 +44,8 @@ fn messages(context: &Context, filter: &Filter, page: &Messages) -> Markup {
         Button::for_states(context, &states)
     };
     let rows = page.messages.iter().map(|message| {
-        let pick = message.mark.clone().or(message.seq.map(|seq| seq.to_string()));
+        let unpublished = message.seq.map(|seq| OutboxPick { seq, state: message.state });
+        let pick = message.mark.clone().or(unpublished.map(|pick| pick.to_string()));
         let pick = pick.filter(|_| !buttons.is_empty());
         [
             entry(context, pick, (&message.id, &message.source), message.last_error.as_deref()),
