@@ -1,9 +1,9 @@
 //! The consumer runtime, which dispatches messages to handlers by URN.
 //!
 //! A failed message is republished with its attempt count incremented. After the last attempt, or
-//! immediately if its envelope is invalid, it moves to the dead-letter queue, or is dropped if
-//! there is none. Only then is it acknowledged. Messages are delivered at least once, so guard side
-//! effects with [`super::idempotency`] or [`super::claiming`].
+//! immediately if its envelope is invalid, it moves to the dead-letter queue. Only then is it
+//! acknowledged. Messages are delivered at least once, so guard side effects with
+//! [`super::idempotency`] or [`super::claiming`].
 //!
 //! ```
 //! use sendoff_formats::babelqueue::app::{App, AppOptions};
@@ -13,7 +13,7 @@
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
 //! let queues = InMemoryTransport::new();
-//! let options = AppOptions { queue: "orders".into(), dead_letter: true, ..AppOptions::default() };
+//! let options = AppOptions { queue: "orders".into(), ..AppOptions::default() };
 //! let mut app = App::with_options(queues.clone(), options);
 //! app.handle("urn:babel:orders:created", |envelope| async move {
 //!     if envelope.data().is_some_and(|data| data.get("item").is_some()) { Ok(()) } else { Err("no item") }

@@ -28,7 +28,7 @@ pub enum UnknownUrnStrategy {
 }
 
 /// Options for an app. Zero or an empty string selects the default.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AppOptions {
     /// The queue to consume from and publish to. Defaults to [`DEFAULT_QUEUE`].
     pub queue: String,
@@ -36,8 +36,8 @@ pub struct AppOptions {
     pub max_attempts: u32,
     /// What to do with a message whose URN has no handler.
     pub on_unknown_urn: UnknownUrnStrategy,
-    /// Whether permanently failed messages go to the dead-letter queue. Otherwise they are dropped
-    /// with a warning.
+    /// Whether permanently failed messages go to the dead-letter queue. Defaults to `true`, unlike in
+    /// BabelQueue's SDKs. With `false` they are dropped with a warning.
     pub dead_letter: bool,
     /// The suffix of the dead-letter queue's name. Defaults to [`DEFAULT_DEAD_LETTER_SUFFIX`].
     pub dead_letter_suffix: String,
@@ -45,6 +45,20 @@ pub struct AppOptions {
     pub poll_timeout: Duration,
     /// How long a running handler gets after a stop. Defaults to [`DEFAULT_SHUTDOWN_TIMEOUT`].
     pub shutdown_timeout: Duration,
+}
+
+impl Default for AppOptions {
+    fn default() -> Self {
+        Self {
+            queue: String::new(),
+            max_attempts: 0,
+            on_unknown_urn: UnknownUrnStrategy::default(),
+            dead_letter: true,
+            dead_letter_suffix: String::new(),
+            poll_timeout: Duration::ZERO,
+            shutdown_timeout: Duration::ZERO,
+        }
+    }
 }
 
 impl AppOptions {

@@ -79,8 +79,8 @@ async fn app_on(broker: Broker, options: AppOptions) -> (App<Broker>, Broker, By
     (app, broker, body)
 }
 
-fn dead_letter() -> AppOptions {
-    AppOptions { dead_letter: true, ..AppOptions::default() }
+fn without_dead_letters() -> AppOptions {
+    AppOptions { dead_letter: false, ..AppOptions::default() }
 }
 
 fn unknown(on_unknown_urn: UnknownUrnStrategy) -> AppOptions {
@@ -130,7 +130,7 @@ async fn a_failed_message_is_published_with_one_attempt_more_and_then_acknowledg
 
 #[tokio::test]
 async fn without_a_dead_letter_queue_the_third_failure_drops_a_message() {
-    let (mut app, broker, _) = app(AppOptions::default()).await;
+    let (mut app, broker, _) = app(without_dead_letters()).await;
     app.handle(URN, fails);
     assert_eq!(app.drain(0).await.unwrap(), 3);
     assert_eq!(broker.asked().last().unwrap(), "ack default");
@@ -138,8 +138,8 @@ async fn without_a_dead_letter_queue_the_third_failure_drops_a_message() {
 }
 
 #[tokio::test]
-async fn a_dead_lettered_message_keeps_its_attempt_count() {
-    let (mut app, broker, body) = app(dead_letter()).await;
+async fn by_default_an_exhausted_message_is_dead_lettered_with_its_attempt_count() {
+    let (mut app, broker, body) = app(AppOptions::default()).await;
     app.handle(URN, fails);
     assert_eq!(app.drain(0).await.unwrap(), 3);
     assert_eq!(broker.asked()[4..], ["publish default.dlq", "ack default"]);
@@ -157,7 +157,7 @@ async fn the_options_name_queue_suffix_and_attempts() {
         queue: "orders".to_owned(),
         dead_letter_suffix: "-dead".to_owned(),
         max_attempts: 1,
-        ..dead_letter()
+        ..AppOptions::default()
     };
     let mut app = App::with_options(broker.clone(), options);
     let id = app.publish(URN, Json::Null).await.unwrap();
@@ -169,7 +169,7 @@ async fn the_options_name_queue_suffix_and_attempts() {
 
 #[tokio::test]
 async fn an_unknown_urn_fails() {
-    let (mut app, broker, _) = app(dead_letter()).await;
+    let (mut app, broker, _) = app(AppOptions::default()).await;
     assert_eq!(app.drain(0).await.unwrap(), 3);
     let block = broker.one("default.dlq").dead_letter().unwrap();
     assert_eq!((block.reason, block.attempts), (Reason::UnknownUrn, 3));
@@ -215,7 +215,7 @@ async fn an_unknown_urn_is_dead_lettered_at_once() {
 #[tokio::test]
 async fn a_bad_message_never_stops_the_loop() {
     let broker = Broker::default();
-    let mut app = App::with_options(broker.clone(), dead_letter());
+    let mut app = App::with_options(broker.clone(), AppOptions::default());
     app.handle("urn:panics", |_| async {
         if true { panic!("on purpose") } else { Ok::<_, String>(()) }
     });
@@ -243,7 +243,7 @@ async fn app_publish(broker: &Broker, body: &Bytes, headers: Headers) {
 
 #[tokio::test]
 async fn a_later_version_is_dead_lettered_undecoded() {
-    let (mut app, broker, body) = app(dead_letter()).await;
+    let (mut app, broker, body) = app(AppOptions::default()).await;
     app.handle(URN, succeeds);
     app.drain(0).await.unwrap();
     let later = Headers::from([("bq-schema-version".to_owned(), "2".to_owned())]);
@@ -253,8 +253,8 @@ async fn a_later_version_is_dead_lettered_undecoded() {
 }
 
 #[tokio::test]
-async fn by_default_a_later_version_stays_with_the_broker() {
-    let (mut app, broker, body) = app(AppOptions::default()).await;
+async fn without_a_dead_letter_queue_a_later_version_stays_with_the_broker() {
+    let (mut app, broker, body) = app(without_dead_letters()).await;
     app.handle(URN, succeeds);
     app_publish(&broker, &body, Headers::from([("bq-schema-version".into(), "2".into())])).await;
     let later = str::from_utf8(&body).unwrap().replace(r#"version":1"#, r#"version":2"#);
@@ -266,7 +266,7 @@ async fn by_default_a_later_version_stays_with_the_broker() {
 #[tokio::test]
 async fn a_message_that_cannot_be_forwarded_is_not_acknowledged() {
     let refusing = Broker { refuses: "default.dlq", ..Broker::default() };
-    let (mut app, broker, _) = app_on(refusing, dead_letter()).await;
+    let (mut app, broker, _) = app_on(refusing, AppOptions::default()).await;
     app.publish(URN, Json::Null).await.unwrap();
     broker.asked();
     assert_eq!(app.drain(0).await.unwrap(), 6, "the other message goes on");

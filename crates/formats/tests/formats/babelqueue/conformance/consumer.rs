@@ -83,7 +83,7 @@ fn poison(_: &Suite, case: &Value) {
         Some(body) => body.as_bytes().to_vec(),
         None => BASE64_STANDARD.decode(text(&case["body_base64"])).unwrap(),
     };
-    let options = AppOptions { dead_letter: true, ..AppOptions::default() };
+    let options = AppOptions::default();
     let record = deliver(&Broker::default(), options, &body.into(), &Headers::new()).remove(0);
     let record = str::from_utf8(&record).unwrap();
     let mut members: BTreeMap<&str, &RawValue> = serde_json::from_str(record).unwrap();
