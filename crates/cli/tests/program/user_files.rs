@@ -117,10 +117,9 @@ fn an_ack_that_has_ok_may_have_extra_fields_and_any_error() {
 
 #[cfg(feature = "script")]
 #[test]
-fn a_host_file_that_a_release_ran_starts_with_warnings() {
+fn a_host_warns_of_settings_without_effect() {
     let folder = host("print('handled')");
-    let doubtful = "http.allow = ['https://a:hush@h']
-        schedule = { nightly = '0 3 * * *', default = '0 0 30 2 *' }
+    let doubtful = "schedule = { nightly = '0 3 * * *' }
         buckets.Out = { url = 'folder:out', events = false, quiet_ms = 500 }
         [postgres]\nschema = 'other'\n[admin]\nbodies = 'operators'";
     folder.write("host.toml", format!("{HOST}{doubtful}"));
@@ -129,16 +128,18 @@ fn a_host_file_that_a_release_ran_starts_with_warnings() {
     until("the script has run", || running.err().contains("handled") || !running.is_running());
     let log = running.err();
     for part in [
-        "http.allow, entry 1 is ignored",
         "a script that does not exist",
-        "a date that does not exist",
         "buckets.Out: with `events = false`",
-        "postgres.schema (host.toml:12) is ignored",
-        "admin.bodies (host.toml:14) is ignored",
+        "postgres.schema (host.toml:11) is ignored",
+        "admin.bodies (host.toml:13) is ignored",
         "handled",
     ] {
-        assert!(log.contains(part) && !log.contains("hush"), "{part}: {log}");
+        assert!(log.contains(part), "{part}: {log}");
     }
+
+    folder.write("host.toml", format!("{HOST}http.allow = ['https://a:hush@h']"));
+    let refusal = folder.run(&["host"]).err;
+    assert!(refusal.contains("http.allow, entry 1") && !refusal.contains("hush"), "{refusal}");
 }
 
 #[cfg(feature = "script")]

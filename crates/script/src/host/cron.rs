@@ -46,11 +46,6 @@ impl Cron {
     pub(super) fn latest(&self, at: i64) -> Option<i64> {
         self.schedule.latest(Timestamp::from_second(at * 60).ok()?).map(minute)
     }
-
-    /// Whether any day matches. `0 0 30 2 *` matches none.
-    pub(super) fn has_date(&self) -> bool {
-        self.next_after(0).is_some()
-    }
 }
 
 /// Returns the minutes since the Unix epoch.
@@ -62,8 +57,14 @@ impl FromStr for Cron {
     type Err = Error;
 
     /// # Errors
-    /// [`sendoff_core::ErrorKind::Invalid`] naming the invalid field.
+    /// [`sendoff_core::ErrorKind::Invalid`] naming the invalid field, or a date that never comes.
     fn from_str(text: &str) -> Result<Self> {
-        Ok(Self { schedule: Schedule::cron(text)?, makes_up: true })
+        let schedule = Schedule::cron(text)?;
+        if schedule.next_after(Timestamp::UNIX_EPOCH).is_none() {
+            let cause = format!("the date of the schedule {schedule} never comes");
+            return Err(Error::invalid("checking a schedule", cause));
+        }
+
+        Ok(Self { schedule, makes_up: true })
     }
 }

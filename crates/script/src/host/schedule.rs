@@ -62,9 +62,6 @@ impl Schedule {
         if !has_script {
             tracing::warn!(tenant, script, "a schedule names a script that does not exist");
         }
-        if !cron.has_date() {
-            tracing::warn!(tenant, script, "a schedule names a date that does not exist");
-        }
 
         let position = Position::new(tenant, &script, cron.definition());
         Self {
@@ -255,9 +252,9 @@ mod tests {
     }
 
     #[test]
-    fn a_date_that_does_not_exist_is_noticed() {
+    fn a_date_that_does_not_exist_is_refused() {
         for (cron, exists) in [("0 0 30 2 *", false), ("0 0 29 2 *", true), ("0 0 31 4 1", true)] {
-            assert_eq!(skipping(cron).cron.has_date(), exists, "{cron}");
+            assert_eq!(cron.parse::<Cron>().is_ok(), exists, "{cron}");
         }
     }
 }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use mlua::{IntoLua, MultiValue, Table, Value};
 
-use crate::draft::Draft;
 use crate::failure::HostError;
 use crate::value::Halt;
 
@@ -80,25 +79,23 @@ impl Arguments {
         is_version || is_cursor || (*text == *b"resolved" && has(&first, ["ok", "channel"]))
     }
 
-    /// Like [`Self::options`], for a function that once ignored its extra arguments. Ignores
-    /// anything except a table, as from `delete(key:gsub(...))`, and warns of an unknown option.
+    /// Like [`Self::options`], but ignores anything except a table, as from `delete(key:gsub(...))`.
     pub(crate) fn trailing_options(
         &self,
-        draft: &mut Draft,
         position: usize,
         names: &'static [&'static str],
     ) -> Result<Fields, Halt> {
         match self.value(position) {
             Value::Table(table) if !self.is_second_result(position) => {
-                Fields::lenient(draft, self.function, table, names)
+                Fields::new(self.function, table, names)
             }
             _ => Ok(Fields { function: self.function, table: None }),
         }
     }
 
-    /// Warns of an options table where the function has no options.
-    pub(crate) fn no_options(&self, draft: &mut Draft, position: usize) -> Result<(), Halt> {
-        self.trailing_options(draft, position, &[]).map(drop)
+    /// Refuses an options table where the function has no options.
+    pub(crate) fn no_options(&self, position: usize) -> Result<(), Halt> {
+        self.trailing_options(position, &[]).map(drop)
     }
 
     /// Reads an options table, rejecting keys that are not in `names`.
@@ -133,19 +130,6 @@ impl Fields {
             Some(what) => Err(HostError::invalid(what).into()),
             None => Ok(Self { function, table: Some(table) }),
         }
-    }
-
-    /// Only warns of an unknown name, which earlier releases ignored here.
-    pub(crate) fn lenient(
-        draft: &mut Draft,
-        function: &'static str,
-        table: Table,
-        names: &'static [&'static str],
-    ) -> Result<Self, Halt> {
-        if let Some(what) = unknown_option(function, &table, names)? {
-            draft.log("warn", &what)?;
-        }
-        Ok(Self { function, table: Some(table) })
     }
 
     /// Reads `json.null` as nil.

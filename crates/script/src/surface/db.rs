@@ -14,7 +14,7 @@ const PUT: &[&str] = &["expires_s"];
 pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
     binder.function("db.get", |lua, draft, arguments| {
         let key = arguments.bytes(0, "the key")?;
-        arguments.no_options(draft, 1)?;
+        arguments.no_options(1)?;
         draft.guard.charge("db.get", 1)?;
         match draft.item(&key)? {
             Some(item) => Ok((value(lua, &item)?, Some(item.version))),
@@ -47,7 +47,7 @@ pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
     })?;
     binder.function("db.delete", |_, draft, arguments| {
         let key = arguments.bytes(0, "the key")?;
-        arguments.no_options(draft, 1)?;
+        arguments.no_options(1)?;
         draft.guard.charge("db.delete", 1)?;
         draft.delete_item(&key)?;
         Ok(())

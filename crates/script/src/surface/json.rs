@@ -8,8 +8,8 @@ pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
     binder.raw.raw_set("json.null", mlua::Value::NULL)?;
     // For the prelude's `table.clone`, which removes it from `native`.
     binder.raw.raw_set("json._null_fields", null_fields(binder.lua)?)?;
-    binder.function("json.encode", |lua, draft, arguments| {
-        arguments.no_options(draft, 1)?;
+    binder.function("json.encode", |lua, _, arguments| {
+        arguments.no_options(1)?;
         encode(lua, &arguments.value(0))
     })?;
     binder.function("json.decode", |lua, _, arguments| {

@@ -269,7 +269,7 @@ native.barrier.reconcile = function(id, options)
   end
   for name in next, options do
     if name ~= "bucket" and name ~= "prefix" and name ~= "member" then
-      native.log("warn", `barrier.reconcile: unknown option "{name}"; valid options: bucket, prefix, member`)
+      raise("invalid", `barrier.reconcile: unknown option "{name}"; valid options: bucket, prefix, member`)
     end
   end
   local bucket = native.bucket[options.bucket]

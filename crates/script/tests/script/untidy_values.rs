@@ -135,7 +135,7 @@ async fn members_can_be_in_the_groups_of_a_policy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_option_that_earlier_releases_ignored_gets_a_warning() {
+async fn an_unknown_option_is_refused() {
     let fixture = Fixture::new().await;
     fixture.returns("native.barrier.create({ id = 'b', members = { 'm' }, sealed = false })").await;
     for call in [
@@ -147,8 +147,8 @@ async fn an_option_that_earlier_releases_ignored_gets_a_warning() {
         "barrier.reconcile('b', { bucket = 'In', member = print, prefx = 'a' })",
         "barrier.create({ members = { 'a' }, parent = { id = 'b', member = 'm', x = 1 } })",
     ] {
-        let logs = fixture.run(&format!("native.{call}")).await.unwrap().logs;
-        assert!(logs[0].level == "warn" && logs[0].text.contains("unknown option"), "{logs:?}");
+        let failed = fixture.run(&format!("native.{call}")).await.unwrap_err();
+        assert!(failed.to_string().contains("unknown option"), "{call}: {failed}");
     }
 }
 

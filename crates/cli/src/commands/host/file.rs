@@ -125,7 +125,7 @@ impl HostFile {
         Ok(())
     }
 
-    /// These are not refused, because released files may have them.
+    /// These are not refused, because an environment that other commands share may set them.
     fn warn_of_ignored_settings(&self) -> Result<()> {
         let own = store_drivers().driver(self.url())?.settings();
         let of_stores = store_drivers().settings();
@@ -409,6 +409,8 @@ mod tests {
             ("sqlite:host.db", "dynamodb://eu-central-1", "the table name is missing"),
             ("folder:buckets/In", "s3://x", "buckets.In"),
             ("0 3 * * *", "0 25 * * *", "schedule.nightly"),
+            ("0 3 * * *", "0 0 30 2 *", "never comes"),
+            ("queue = true", "queue = true\nhttp.allow = [\"https://a@h\"]", "http.allow, entry 1"),
             ("Europe/Oslo", "Europe/Olso", "schedule.weekly"),
             ("make_up", "makeup", "zone and make_up"),
             ("[queue]", "[http]\ntokens = [\"short\"]\n[queue]", "http.tokens"),

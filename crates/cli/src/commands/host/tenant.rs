@@ -51,12 +51,9 @@ struct Http {
 }
 
 impl Http {
-    /// An entry that cannot match gets only a warning, because released files may have one.
     fn check(&self, tenant: &str) -> Result<(), String> {
         for (number, entry) in (1..).zip(&self.allow) {
-            if let Err(error) = check_allowed_host(entry) {
-                tracing::warn!("tenant.{tenant}.http.allow, entry {number} is ignored: {error}");
-            }
+            check_allowed_host(entry).map_err(|error| format!("allow, entry {number}: {error}"))?;
         }
         if !self.allow.is_empty() && !cfg!(feature = "webhook") {
             tracing::warn!("tenant.{tenant}.http.allow: requests need the feature webhook");

@@ -39,7 +39,7 @@ pub(super) fn create(
 ) -> Result<(String, Table), Halt> {
     let options = arguments.options(0, OPTIONS)?;
     if let Value::Table(parent) = options.value("parent")? {
-        Fields::lenient(draft, "barrier.create: parent", parent, &["id", "member"])?;
+        Fields::new("barrier.create: parent", parent, &["id", "member"])?;
     }
     let id = options.text("id")?.unwrap_or_else(|| Uuid::now_v7().to_string());
     let plan = plan(lua, draft, &options, id)?;

@@ -42,7 +42,7 @@ pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
     })?;
     binder.function("barrier.grow", |lua, draft, arguments| {
         let id = id(draft, arguments)?;
-        arguments.no_options(draft, 2)?;
+        arguments.no_options(2)?;
         let mut members = Vec::new();
         for (group, names) in create::groups(draft, "barrier.grow", &arguments.value(1))? {
             if let Change::Grow(added) = Change::grow(&group, names)? {
@@ -63,13 +63,13 @@ pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
     })?;
     binder.function("barrier.exclude", |lua, draft, arguments| {
         let (id, name) = (id(draft, arguments)?, member(arguments, 1)?);
-        arguments.no_options(draft, 2)?;
+        arguments.no_options(2)?;
         draft.guard.charge("barrier.exclude", ACK_OPS)?;
         change(lua, draft, &id, Change::Exclude(name))
     })?;
     binder.function("barrier.reopen", |lua, draft, arguments| {
         let id = id(draft, arguments)?;
-        arguments.no_options(draft, 2)?;
+        arguments.no_options(2)?;
         let names = match arguments.optional(1) {
             none if none.is_nil() || arguments.is_second_result(1) => {
                 draft.guard.charge("barrier.reopen", 1).map(|()| Vec::new())?
