@@ -26,6 +26,7 @@ mod listen;
 mod log;
 mod loopback;
 mod members;
+mod outages;
 mod output;
 mod redact;
 mod secret;

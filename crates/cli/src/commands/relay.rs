@@ -68,6 +68,7 @@ pub(crate) async fn run(
     let (shown, is_stdout) = (&target.shown, target.is_stdout);
     let relay = Runner::build(&from, &target, settings)?;
     monitor.watch(relay.handle(), shown);
+    let _recording = from.record_outages(&relay, &target);
     let mode = if configuration.is_wal() { "wal" } else { relay.mode() };
     tracing::info!(
         event = "started", relay = %relay.id(), mode, from = from.shown(), to = shown,

@@ -127,7 +127,10 @@ async fn answer(
         if let Counted::Store(store) = counted {
             name_targets(store, stall).await;
         }
-        conditions.outages.extend(doctor::explain(configuration, stall).await);
+        let explained = doctor::explain(configuration, stall).await;
+        if conditions.outages.is_empty() {
+            conditions.outages.extend(explained);
+        }
     }
     conditions.stall.clone_from(&stall);
     conditions.wal_gap = wal.iter().find_map(|slot| slot.gap.clone());
@@ -169,6 +172,7 @@ async fn counts(counted: &Counted) -> Result<(Counts, String, Conditions)> {
     let conditions = Conditions {
         sample,
         lacks_relay,
+        outages: crate::outages::read(store).await,
         subscribers,
         pauses: pauses.len(),
         ..Conditions::default()

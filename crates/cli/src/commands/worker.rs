@@ -119,6 +119,9 @@ async fn serve(
         _ = application.reaches(Phase::Stopping) => return Ok(application.check().map(|()| Exit::Done)?),
     }
     monitor.watch(&worker, "worker:");
+    let routed = targets[start.subscribers.len()..].to_vec();
+    let _recording =
+        crate::outages::record(&store, worker.id().to_string(), worker.progress(), routed);
     let mut listener = Listener::start(configuration, &store, &monitor, &targets).await?;
     tracing::info!(event = "started", relay = %worker.id(), mode = "worker", from = store.shown, "the worker starts");
     application.ready();

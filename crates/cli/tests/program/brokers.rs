@@ -69,6 +69,25 @@ fn a_barrier_completes_and_continues_through_redis() {
 }
 
 #[test]
+fn status_says_why_messages_wait_for_redis_until_it_is_durable() {
+    let folder = Folder::with_store();
+    let redis = Redis::start_with(&["appendonly no"]).unwrap();
+    folder.run(&["send", "--topic", "orders", "{}"]).ok();
+    let status = || folder.run(&["status"]).out.clone();
+
+    let to = format!("{}?connect_timeout=60s", redis.url());
+    let _relay = folder.start(&["relay", "--to", &to]);
+    until("status names the cure", || status().contains("set `appendonly yes`"));
+    assert_eq!(folder.run(&["status", "--json"]).json()["pending"], 1);
+
+    let port = redis.port().to_string();
+    let cure = ["-p", port.as_str(), "CONFIG", "SET", "appendonly", "yes"];
+    assert!(std::process::Command::new("redis-cli").args(cure).output().unwrap().status.success());
+    until("the refusal ends", || !status().contains("is down"));
+    until("it is published", || folder.run(&["status", "--json"]).json()["pending"] == 0);
+}
+
+#[test]
 fn a_failed_kafka_login_is_explained_without_the_secret_and_costs_no_message() {
     let folder = Folder::with_store();
     let [broker, issuer] = [(); 2].map(|()| servers::free_port().unwrap());

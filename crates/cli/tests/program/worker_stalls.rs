@@ -179,6 +179,9 @@ fn an_outage_is_named_while_a_subscriber_gets_messages() {
             stall["cause"] == "target" && stall["advice"].as_str().unwrap().contains(&target)
         });
         await_counts(folder, &[("pending", 1), ("published", sent)]);
+        until("status has the worker's error", || {
+            folder.run(&["status"]).out.contains("Target default is down")
+        });
     });
 }
 

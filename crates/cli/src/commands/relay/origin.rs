@@ -6,7 +6,9 @@ use sendoff::Error;
 use sendoff::relay::StallDetector;
 use sendoff::server::{Admin, Monitor};
 use sendoff::store::{ClaimStore, Finding};
+use tokio::task::JoinSet;
 
+use super::runner::Runner;
 use crate::admin;
 use crate::commands::doctor::RelayChecks;
 use crate::configuration::Configuration;
@@ -85,6 +87,15 @@ impl Origin {
             admin = admin.target(name, address);
         }
         Ok(admin.checks(Arc::new(RelayChecks(configuration.clone()))))
+    }
+
+    /// Shows the relay's outages in `status`, until the result is dropped.
+    pub(super) fn record_outages(&self, relay: &Runner, targets: &Targets) -> Option<JoinSet<()>> {
+        let Self::Store(store) = self else { return None };
+        let targets = targets.routes.targets().map(|(name, address)| (name.into(), address.into()));
+
+        let progress = relay.handle().progress;
+        Some(crate::outages::record(store, relay.id().to_string(), progress, targets.collect()))
     }
 
     pub(super) fn detector(&self, configuration: &Configuration) -> StallDetector {
