@@ -32,6 +32,14 @@ pub(crate) fn rows(
     })
 }
 
+/// A source for an imported table, which no table of another database has.
+pub(crate) fn new_source(table: &str) -> String {
+    let is_plain = |c: &char| c.is_ascii_alphanumeric() || *c == '_';
+    let name: String = table.chars().filter(is_plain).take(40).collect();
+
+    format!("{name}-{:012x}", fastrand::u64(..1 << 48))
+}
+
 /// An open external table.
 #[derive(Debug)]
 pub(crate) struct Table {

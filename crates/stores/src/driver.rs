@@ -66,6 +66,14 @@ pub trait ExternalTable: ClaimStore + Doctor + TableAdmin {
     /// If the table or a column is missing or has the wrong type.
     async fn check_table(&self) -> Result<()>;
 
+    /// Checks that relaying the table would neither lose nor reorder messages. Claims fail otherwise.
+    ///
+    /// # Errors
+    /// [`sendoff_core::ErrorKind::Invalid`] names each cause, and the setting that cures it.
+    async fn check_relaying(&self) -> Result<()> {
+        Ok(())
+    }
+
     /// Creates the table if it does not exist.
     ///
     /// # Errors

@@ -138,7 +138,8 @@ async fn check(
 async fn schema(configuration: &Configuration, from: &Origin, slot: &Slot) -> Result<(), Error> {
     until_reachable(|| async {
         slot.check().await?;
-        from.check(configuration).await
+        from.check(configuration).await?;
+        from.check_relaying().await
     })
     .await
 }

@@ -62,15 +62,23 @@ impl Configuration {
             NO_LAYOUT => return Ok(None),
             "messaging" => self.without_columns().map(|()| Layout::messaging())?,
             "babelqueue" => self.without_columns().map(|()| Layout::babelqueue())?,
-            "debezium" => {
-                Layout::mapped_with(name, self.mapping(Mapping::debezium())?, self.rules()?)?
-            }
-            _ => Layout::mapped_with(name, self.mapping(Mapping::default())?, self.rules()?)?,
+            "debezium" => self.mapped(name, Mapping::debezium())?,
+            _ => self.mapped(name, Mapping::default())?,
         };
         Ok(Some(layout.with_sharing(match self.text(&settings::LAYOUT_RELAYS) {
             Some("many") => Sharing::Rows,
             _ => Sharing::Alone,
         })))
+    }
+
+    fn mapped(&self, name: &str, known: Mapping) -> Result<Layout> {
+        let mut layout = Layout::mapped_with(name, self.mapping(known)?, self.rules()?)?;
+
+        if self.set(&settings::SOURCE).is_none() {
+            layout = layout.with_default_source();
+        }
+
+        Ok(layout)
     }
 
     /// The router that `[debezium]` describes, if that is set.

@@ -28,4 +28,13 @@ impl Configuration {
         proposed.check()?;
         Ok(proposed)
     }
+
+    /// Returns this configuration with a `source`, which it must not have yet.
+    pub(crate) fn with_source(&self, source: String) -> Self {
+        let mut proposed = self.clone();
+
+        let key = settings::SOURCE.key;
+        proposed.values.push(Value { key, text: source, origin: Origin::Flag("source") });
+        proposed
+    }
 }

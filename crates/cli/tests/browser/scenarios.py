@@ -227,7 +227,7 @@ def servers(page: Page) -> None:
     layout = {"name": "custom", "table": "letters", "order": "no", "id": "no", "topic": "about", "body": "body"}
     layout |= {"status": "state", "status_words": "new, sent, dead"}
     lines = "".join(f"layout.{key} = {json.dumps(value)}\n" for key, value in layout.items())
-    Path("sendoff.toml").write_text(STORE + lines + ADMIN)
+    Path("sendoff.toml").write_text(STORE + 'source = "post"\n' + lines + ADMIN)
     with server("relay", "--listen", "127.0.0.1:0", "--to", "file:out.jsonl") as base:
         log_in(page, base, OPERATOR)
         click(page, "Open quarantine", "1", "Discard", "Discard 1 message", "Requeue group", "Requeue 1 message")

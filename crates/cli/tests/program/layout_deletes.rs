@@ -10,7 +10,9 @@ const MARK: &str = "published_at = 'done'";
 
 fn configure(folder: &Folder, store: &str, more: &str) {
     let layout = "name = 'custom'\ntable = 'events'\nid = 'id'\ntopic_prefix = 't'\nbody = 'body'";
-    let text = format!("store = '{store}'\nto = 'file:out.jsonl'\n[layout]\n{layout}\n{more}");
+    let text = format!(
+        "store = '{store}'\nto = 'file:out.jsonl'\nsource = 'shop'\n[layout]\n{layout}\n{more}"
+    );
     folder.write("sendoff.toml", text);
 }
 

@@ -172,7 +172,7 @@ fn an_external_table_with_enums_leaves_nothing_either() {
            INSERT INTO switches VALUES (1, 't', 'on', 'pending'), (2, NULL, 'on', 'pending'),
                                        (3, 't', 'off', 'pending')"],
     );
-    let layout = "[layout]\nname = 'custom'\ntable = 'switches'\norder = 'no'\nid = 'no'\n\
+    let layout = "source = 'shop'\n[layout]\nname = 'custom'\ntable = 'switches'\norder = 'no'\nid = 'no'\n\
                   topic = 'topic'\nbody = 'body'\nstatus = 'state'";
     let folder = folder_for(&url, layout);
     for (command, code) in
@@ -195,7 +195,7 @@ fn wal_mode_names_a_pooler_that_refuses_replication() {
     let table = "CREATE TABLE outboxevent \
                  (id int, aggregatetype text, aggregateid text, type text, payload text)";
     psql(&url, &[table]);
-    let folder = folder_for(&url, "layout.name = 'debezium'\nrelay.mode = 'wal'");
+    let folder = folder_for(&url, "source = 'shop'\nlayout.name = 'debezium'\nrelay.mode = 'wal'");
     // PgBouncer passes replication on from 1.23.
     let init = folder.run(&words("wal init"));
     let is_refused = init.code != 0;

@@ -23,7 +23,7 @@ fn shop(to: &str) -> (Folder, Postgres) {
         "CREATE TABLE outboxevent (id int, aggregatetype text, aggregateid text, type text, payload text)",
     );
     let folder = Folder::new();
-    let rest = "layout.name = 'debezium'\nrelay.mode = 'wal'";
+    let rest = "source = 'shop'\nlayout.name = 'debezium'\nrelay.mode = 'wal'";
     folder.write("sendoff.toml", format!("store = '{}'\nto = '{to}'\n{rest}", server.url()));
     let early = folder.run(&["relay"]);
     assert!(early.code == 5 && early.err.contains("sendoff wal init"), "{early:?}");
@@ -102,6 +102,29 @@ fn commands_in_polling_mode_say_that_emitted_messages_need_a_wal_relay() {
     }
     let output = folder.run(&["relay", "--once", "--mode", "wal", "--slot", "emitted"]).ok();
     assert!(output.out.contains("1 published") && !output.out.contains(WARNING), "{output:?}");
+}
+
+#[test]
+fn only_uuids_are_published_without_a_source() {
+    let (folder, server) = shop("file:out.jsonl");
+    let configured = folder.read("sendoff.toml");
+    folder.write("sendoff.toml", configured.replace("source = 'shop'", ""));
+    let numbered = folder.run(&["relay", "--once"]);
+    assert!(numbered.code == 5 && numbered.err.contains("no source is set"), "{numbered:?}");
+
+    sql(&server, "ALTER TABLE outboxevent ALTER id TYPE text");
+    sql(
+        &server,
+        "INSERT INTO outboxevent VALUES (gen_random_uuid(), 'order', 'a', 'Placed', ''),
+                                        ('order-17', 'order', 'b', 'Placed', '')",
+    );
+    assert_eq!(folder.run(&["relay", "--once"]).code, 3);
+    assert_eq!(folder.deliveries("out.jsonl").len(), 1);
+
+    folder.write("sendoff.toml", configured);
+    folder.run(&["quarantine", "requeue", "--all"]).ok();
+    folder.run(&["relay", "--once"]).ok();
+    assert_eq!(folder.deliveries("out.jsonl")[1]["source"], "shop");
 }
 
 #[cfg(target_os = "linux")]

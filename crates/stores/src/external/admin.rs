@@ -109,6 +109,10 @@ macro_rules! impl_admin {
                     self.verify().await
                 }
 
+                async fn check_relaying(&self) -> Result<()> {
+                    $crate::external::plan::current(self).await?.check_relaying()
+                }
+
                 async fn create_table(&self) -> Result<()> {
                     self.migrate().await
                 }

@@ -44,6 +44,8 @@ pub(crate) async fn examine(
 ) -> Result<()> {
     let plan = plan::current(driver).await?;
     let Some(terms) = &plan.terms else { return Ok(()) };
+    findings.extend(plan.refusals.iter().cloned());
+
     let rows = Rows { driver, terms };
     findings.push(rows.order().await?);
     // A mark in any other kind of table might not be rolled back.

@@ -15,6 +15,7 @@ use super::claim::{CLAIMING, MARKING};
 use super::named_sql::Params;
 use super::plan;
 use super::preview::read_one;
+use super::refusal;
 use super::sql::Reading;
 use super::table::{Driver, Locked, Plan, RowKeys, Table, is_transient};
 use super::terms::Terms;
@@ -29,11 +30,18 @@ pub(crate) async fn claim<'a>(
     excluded: &Excluded,
 ) -> Result<Option<Box<dyn Claimed + 'a>>> {
     let mut plan = plan::current(driver).await?;
+    if !plan.refusals.is_empty() {
+        // The table may have been corrected.
+        plan = plan::load(driver).await?;
+        plan.check_relaying()?;
+    }
+
     if let (true, Some(terms)) = (plan.is_provisional, &plan.terms) {
         if driver.ask(CLAIMING, &terms.any(terms.syntax.yes), Vec::new()).await?.is_empty() {
             return Ok(None);
         }
         plan = plan::load(driver).await?;
+        plan.check_relaying()?;
     }
     let Some(terms) = &plan.terms else {
         let claim = (plan.statements.claim.clone(), limits(request));
@@ -42,9 +50,15 @@ pub(crate) async fn claim<'a>(
     };
     let claimer = Claimer { driver, request, plan: &plan, terms };
     let locked = claimer.next(excluded).await.map_err(|error| failed(driver, error))?;
-    Ok(locked.map(|Locked { claimed, keys }| {
-        Box::new(Guarded { driver, plan, claimed, keys }) as Box<dyn Claimed + 'a>
-    }))
+    let Some(Locked { claimed, keys }) = locked else { return Ok(None) };
+
+    let is_ambiguous = |row: &ClaimedRow| matches!(&row.content, Content::Message(message) if terms.layout.is_ambiguous(message));
+    if claimed.rows().iter().any(is_ambiguous) {
+        claimed.give_back().await?;
+        return Err(failed(driver, refusal::error(&[refusal::missing_source(&terms.layout)])));
+    }
+
+    Ok(Some(Box::new(Guarded { driver, plan, claimed, keys })))
 }
 
 /// The table may have been altered, so the next call reads the catalog again.

@@ -1,7 +1,7 @@
 //! Layouts: descriptions of existing outbox tables, from which the relay's SQL is generated.
 
 use sendoff_core::store::Finding;
-use sendoff_core::{Error, Result};
+use sendoff_core::{Error, Message, Result};
 
 use super::names::table_parts;
 use super::time::TimeFormat;
@@ -26,6 +26,8 @@ pub struct Layout {
     pub(crate) rules: Box<Rules>,
     pub(crate) sharing: Sharing,
     deletes_confirmed: bool,
+    /// Whether rows without a source get the layout's name, which other tables have too.
+    pub(crate) is_source_default: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,7 +73,14 @@ impl Layout {
 
     fn new(name: String, kind: Kind, rules: Rules) -> Self {
         let rules = Box::new(rules);
-        Self { name, kind, rules, sharing: Sharing::Alone, deletes_confirmed: false }
+        Self {
+            name,
+            kind,
+            rules,
+            sharing: Sharing::Alone,
+            deletes_confirmed: false,
+            is_source_default: false,
+        }
     }
 
     /// Sets how relays share the table.
@@ -79,6 +88,25 @@ impl Layout {
     pub fn with_sharing(mut self, sharing: Sharing) -> Self {
         self.sharing = sharing;
         self
+    }
+
+    /// Says that the reader gives rows without a source the layout's name, because nobody chose one.
+    /// Such rows are published only if their ids are UUIDs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_default_source(mut self) -> Self {
+        self.is_source_default = true;
+        self
+    }
+
+    /// Whether every row gets the default source.
+    pub(crate) fn has_only_default_source(&self) -> bool {
+        self.is_source_default && !self.has_source()
+    }
+
+    /// Whether another table's message could have the same source and id.
+    pub(crate) fn is_ambiguous(&self, message: &Message) -> bool {
+        self.is_source_default && message.source() == self.name && !is_uuid(message.id())
     }
 
     /// Confirms that published rows are to be deleted, so that [`Self::deletion`] does not warn.
@@ -179,6 +207,13 @@ impl Layout {
 }
 
 const READING: &str = "reading a layout";
+
+/// Accepts a UUID with or without hyphens, and as PostgreSQL prints one in a `bytea` column.
+pub(crate) fn is_uuid(id: &str) -> bool {
+    let mut digits = id.trim_start_matches("\\x").bytes().filter(|byte| *byte != b'-');
+
+    digits.clone().count() == 32 && digits.all(|digit| digit.is_ascii_hexdigit())
+}
 
 /// What a [`Mapping`] cannot say about a table. SQL is in the database's own dialect, and the table
 /// has the alias `t`.

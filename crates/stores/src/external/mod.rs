@@ -21,6 +21,7 @@ pub(crate) mod names;
 mod operand;
 pub(crate) mod plan;
 pub(crate) mod preview;
+pub(crate) mod refusal;
 pub(crate) mod sql;
 pub(crate) mod stall;
 mod state;

@@ -6,6 +6,7 @@ use sendoff_core::{Error, Result};
 
 use super::catalog::{ColumnDescription, TableDescription};
 use super::layout::Kind;
+use super::refusal;
 use super::table::{Driver, Plan, Table, is_transient};
 use super::terms::Terms;
 use super::time::TimeFormat;
@@ -54,7 +55,12 @@ pub(crate) async fn load(driver: &dyn Driver) -> Result<Arc<Plan>> {
     if observed.is_some() {
         terms = Terms::new(table.syntax, layout, terms.description, observed);
     }
-    let plan = Plan::of(terms, is_provisional)?;
+
+    let refusals = Box::pin(refusal::of_queries(driver, &terms)).await?;
+    let mut plan = Plan::of(terms, is_provisional)?;
+    plan.refusals.extend(refusals);
+
+    let plan = Arc::new(plan);
     *table.bound() = Some(Arc::clone(&plan));
     Ok(plan)
 }

@@ -17,9 +17,9 @@ impl Table {
         self.parse(CHECKING, &terms.first_due(columns)).map(Some)
     }
 
-    /// Adds the rows that this process could not mark.
-    pub(crate) fn with_unmarked(&self, mut check: ProgressCheck) -> ProgressCheck {
-        check.fault = check.fault.or_else(|| self.unmarked().stall());
+    /// Adds why the table must not be relayed, or the rows that this process could not mark.
+    pub(crate) fn with_own_faults(&self, plan: &Plan, mut check: ProgressCheck) -> ProgressCheck {
+        check.fault = check.fault.or_else(|| plan.stall()).or_else(|| self.unmarked().stall());
         check
     }
 }
@@ -33,7 +33,7 @@ pub(crate) async fn check_progress(driver: &dyn super::table::Driver) -> Result<
         let rows = driver.query(CHECKING, sql, Vec::new()).await;
         record_progress(&mut check, rows.map_err(|error| table.explain(error))?.first());
     }
-    Ok(table.with_unmarked(check))
+    Ok(table.with_own_faults(&plan, check))
 }
 
 /// Records the result of [`Table::progress_sql`].

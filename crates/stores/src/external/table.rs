@@ -11,6 +11,7 @@ use super::catalog::TableDescription;
 use super::engine::{Engine, Statements};
 use super::layout::Layout;
 use super::named_sql::{NamedSql, Params};
+use super::refusal;
 use super::syntax::Syntax;
 use super::terms::Terms;
 use super::unmarked::Unmarked;
@@ -39,6 +40,8 @@ pub(crate) struct Plan {
     pub(crate) terms: Option<Terms>,
     /// The table had no rows to show how it holds times.
     pub(crate) is_provisional: bool,
+    /// Why the table must not be relayed.
+    pub(crate) refusals: Vec<Finding>,
 }
 
 /// Each claimed row's key in the table, by seq, and that key as text.
@@ -110,9 +113,11 @@ pub(crate) fn is_transient(error: &Error) -> bool {
 }
 
 impl Plan {
-    pub(crate) fn of(terms: Terms, is_provisional: bool) -> Result<Arc<Self>> {
+    pub(crate) fn of(terms: Terms, is_provisional: bool) -> Result<Self> {
         let statements = Arc::new(terms.statements()?);
-        Ok(Arc::new(Self { statements, terms: Some(terms), is_provisional }))
+        let refusals = refusal::of_definition(&terms);
+
+        Ok(Self { statements, terms: Some(terms), is_provisional, refusals })
     }
 }
 
@@ -123,7 +128,8 @@ impl Table {
         syntax: &'static Syntax,
     ) -> Result<Self> {
         let statements = Arc::new(Statements::check(&engine.texts(), syntax.dialect)?);
-        let plan = Arc::new(Plan { statements, terms: None, is_provisional: false });
+        let plan =
+            Arc::new(Plan { statements, terms: None, is_provisional: false, refusals: Vec::new() });
         Ok(Self::new(plan, Box::new(reader), syntax))
     }
 
@@ -133,7 +139,7 @@ impl Table {
         syntax: &'static Syntax,
     ) -> Result<Self> {
         let plan = Plan::of(Terms::new(syntax, layout, TableDescription::default(), None), false)?;
-        Ok(Self::new(plan, Box::new(reader), syntax))
+        Ok(Self::new(Arc::new(plan), Box::new(reader), syntax))
     }
 
     fn new(unbound: Arc<Plan>, reader: Box<dyn ReadRow>, syntax: &'static Syntax) -> Self {

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use crate::arguments::ImportDebeziumArguments;
 use crate::exit::{CommandResult, Exit};
+use crate::layout::new_source;
 use crate::output::{Format, counted};
 use crate::redact::masked;
 
@@ -38,6 +39,8 @@ pub(crate) fn run(
             if let Some(to) = to {
                 replace_target(&mut import, to);
             }
+            import.settings.push(("source", new_source("debezium")));
+
             let toml = import.to_toml();
             let settings = BTreeMap::from_iter(import.settings);
             let value = json!({

@@ -124,6 +124,14 @@ impl Origin {
         }
     }
 
+    /// Fails if relaying an external table could lose or reorder its messages.
+    pub(super) async fn check_relaying(&self) -> Result<(), Error> {
+        match self {
+            Self::Store(_) => Ok(()),
+            Self::Table(table) => table.backend.check_relaying().await,
+        }
+    }
+
     /// The command that lists its quarantined messages.
     pub(super) fn quarantine(&self) -> String {
         match self {

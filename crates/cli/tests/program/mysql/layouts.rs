@@ -5,7 +5,7 @@ use sendoff_conformance::servers::fresh_mysql_database;
 use super::{Shop, ids};
 
 fn with_layout(settings: &str) -> Shop {
-    Shop::new(fresh_mysql_database().unwrap(), &format!("[layout]\n{settings}"))
+    Shop::new(fresh_mysql_database().unwrap(), &format!("source = 'shop'\n[layout]\n{settings}"))
 }
 
 #[test]

@@ -7,8 +7,7 @@ use super::{Database, KINDS};
 use crate::program::folder::{Folder, until};
 use crate::program::stores::on_each;
 
-const ROUTES: &str =
-    "[target.shop]\nto = 'file:out.jsonl'\n[[route]]\ntopics = 'orders.>'\ntarget = 'shop'";
+const ROUTES: &str = "source = 'shop'\n[target.shop]\nto = 'file:out.jsonl'\n[[route]]\ntopics = 'orders.>'\ntarget = 'shop'";
 const LAYOUT: &str = "[layout]\nname = 'custom'\ntable = 'letters'\nid = 'id'\norder = 'id'\n\
                       topic = 'topic'\nbody = 'body'\npublished_at = 'sent_at'";
 
@@ -97,7 +96,8 @@ fn a_slot_is_previewed_without_moving_it_even_while_it_is_in_use() {
         "CREATE TABLE outboxevent (id int, aggregatetype text, aggregateid text, type text, payload text)",
     );
     let folder = Folder::new();
-    let rest = "to = 'file:out.jsonl'\nlayout.name = 'debezium'\nrelay.mode = 'wal'";
+    let rest =
+        "to = 'file:out.jsonl'\nsource = 'shop'\nlayout.name = 'debezium'\nrelay.mode = 'wal'";
     folder.write("sendoff.toml", format!("store = '{}'\n{rest}", server.url()));
     let dry_run = || folder.run(&["relay", "--dry-run", "--json"]);
     let absent = dry_run();

@@ -3,6 +3,7 @@
 mod dry_run;
 mod hidden;
 mod import;
+mod refusals;
 mod shapes;
 
 use std::process::Command;

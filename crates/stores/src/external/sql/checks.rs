@@ -18,6 +18,15 @@ impl Terms {
         format!("SELECT {columns} FROM {} t LIMIT 100", self.table)
     }
 
+    /// The ids, as `c0`, of the next rows that have no source of their own.
+    pub(crate) fn next_ids_without_source(&self) -> String {
+        let source = self.value(&self.mapping.source);
+        let filter =
+            source.map(|source| format!(" AND {} IS NULL", source.sql)).unwrap_or_default();
+
+        format!("SELECT {} AS c0 {} LIMIT 100", self.id_text(), self.due_rows(&filter))
+    }
+
     /// Returns a row if two of the rows that meet the condition agree in all these values.
     pub(crate) fn repeats(&self, values: &[String], condition: &str) -> String {
         let groups: Vec<String> = (0..values.len()).map(|at| format!("c{at}")).collect();

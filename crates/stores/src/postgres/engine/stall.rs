@@ -24,7 +24,7 @@ impl PostgresEngine {
         }
         let plan = plan::current(self).await?;
         let statements = [table.progress_sql(&plan, "")?, table.progress_sql(&plan, sql::LOCKER)?];
-        Ok(table.with_unmarked(self.inspect_with(statements).await?))
+        Ok(table.with_own_faults(&plan, self.inspect_with(statements).await?))
     }
 
     async fn inspect_with(&self, statements: [Option<NamedSql>; 2]) -> Result<ProgressCheck> {

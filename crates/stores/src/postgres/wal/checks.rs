@@ -13,6 +13,7 @@ use super::slots::{INIT, Registration};
 use super::source::{External, Source};
 use super::store::WalStore;
 use super::tables;
+use crate::external::refusal::missing_source;
 use crate::postgres::sql::wal as sql;
 use crate::postgres::sql::wal::Change;
 use crate::server_checks::unreadable;
@@ -121,8 +122,15 @@ impl Source {
         if let Some(published) = facts.get::<_, Option<Vec<String>>>("published") {
             columns.retain(|column| published.contains(&column.definition.name));
         }
-        let shape = match external.project(columns).check(&[]) {
+
+        let projection = external.project(columns);
+        let shape = match projection.check(&[]) {
             Err(why) => Finding::failure(TABLE, format!("{table}: {why}"), FIX),
+            Ok(())
+                if projection.has_numbered_ids() && external.layout.has_only_default_source() =>
+            {
+                missing_source(&external.layout)
+            }
             Ok(()) if is(facts, "logged") => {
                 Finding::ok(TABLE, format!("{table} matches the layout"))
             }

@@ -13,6 +13,9 @@ use crate::external::layout::{Kind, Layout};
 /// Fields whose column may have been added after a row was written.
 pub(super) const OPTIONAL: [&str; 3] = ["source", "headers", "event_type"];
 
+const NO_SOURCE: &str = "its id is not a UUID, so it could be dropped as a duplicate of another \
+                         table's message; set the top-level `source`, and requeue it";
+
 #[derive(Debug, Clone)]
 pub(super) struct Column {
     pub(super) definition: TableColumn,
@@ -132,6 +135,13 @@ impl<'a> Projection<'a> {
         }
     }
 
+    /// Whether the column of the ids is an integer.
+    pub(super) fn has_numbered_ids(&self) -> bool {
+        let id = self.fields.iter().find(|field| field.name == "id");
+
+        id.and_then(|id| id.index).is_some_and(|at| self.columns[at].format == Format::Integer)
+    }
+
     /// `None` if the reader skips the row.
     pub(super) fn read(
         &self,
@@ -144,6 +154,11 @@ impl<'a> Projection<'a> {
         } else {
             self.message(values).transpose()?
         };
+        let message = message.and_then(|message| match self.layout.is_ambiguous(&message) {
+            true => Err(NO_SOURCE.to_owned()),
+            false => Ok(message),
+        });
+
         Some(Payload::new(message, |reason| {
             let text = |at: usize| Some(String::from_utf8_lossy((*values.get(at)?)?).into_owned());
             let field = |name| text(self.fields.iter().find(|field| field.name == name)?.index?);

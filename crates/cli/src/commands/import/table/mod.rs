@@ -18,13 +18,13 @@ use std::collections::BTreeMap;
 
 use sendoff::store::Finding;
 use sendoff::text::escape;
-use sendoff::{Error, Layout, ValueKind};
+use sendoff::{Error, ErrorKind, Layout, ValueKind};
 use serde_json::json;
 
 use crate::arguments::ImportTableArguments;
 use crate::configuration::{Configuration, settings};
 use crate::exit::{CommandResult, Exit, Failure};
-use crate::layout::Table;
+use crate::layout::{Table, new_source};
 use crate::output::{Format, counted};
 use crate::store::{self, quoted};
 
@@ -54,13 +54,21 @@ pub(crate) async fn run(
             .advice("run the command again with a choice for each")
             .into());
     }
+
+    let configuration = &match configuration.set(&settings::SOURCE) {
+        Some(_) => configuration.clone(),
+        None => configuration.with_source(new_source(&survey.name)),
+    };
+    let source = configuration.text(&settings::SOURCE).unwrap_or_default();
     try_out(configuration, &survey, &mut proposal).await?;
+
     let to = configuration.text(&settings::TO);
     proposal.content_type = content_type(&survey, &proposal, to);
-    let toml = print::toml(&survey, &proposal, store::named(configuration)?, to);
+    let toml = print::toml(&survey, &proposal, store::named(configuration)?, to, source);
     let mut layout: BTreeMap<_, _> =
         proposal.values().map(|(key, value)| (format!("layout.{key}"), value)).collect();
     layout.extend(proposal.content_type.map(|value| ("webhook.content_type".to_owned(), value)));
+    layout.insert("source".to_owned(), source);
     let value = json!({
         "toml": toml, "settings": layout, "notes": proposal.notes, "index": proposal.index,
     });
@@ -137,6 +145,14 @@ async fn try_out(
         sendoff::error::Retry::Never => error.advice("correct the layout with --set KEY=VALUE"),
         _ => error,
     })?;
+    table.backend.check_relaying().await.map_err(|error| match error.what_next() {
+        Some(next) if error.kind() == ErrorKind::Invalid => {
+            let advice = format!("{next}; pass a setting as --set KEY=VALUE");
+            error.advice(advice)
+        }
+        _ => error,
+    })?;
+
     let reasons: Vec<_> = rows.rows.iter().filter_map(|row| row.message.as_ref().err()).collect();
     if let Some(reason) = reasons.first() {
         let (bad, all) = (reasons.len(), counted(rows.rows.len() as u64, "pending row"));

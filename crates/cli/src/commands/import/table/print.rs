@@ -12,7 +12,13 @@ const WIDTH: usize = 100;
 const KEYS: &str = "name table filter order due_at id source topic topic_prefix event_type key \
                     headers body status status_words pending published_at delete_published";
 
-pub(super) fn toml(survey: &Survey, proposal: &Proposal, store: &str, to: Option<&str>) -> String {
+pub(super) fn toml(
+    survey: &Survey,
+    proposal: &Proposal,
+    store: &str,
+    to: Option<&str>,
+    source: &str,
+) -> String {
     let mut text = comment(&format!(
         "Guessed from the definition of {} and {}. Check it with `sendoff relay --dry-run` and \
          `sendoff doctor`, and stop the table's old relay before you start this one.",
@@ -33,6 +39,11 @@ pub(super) fn toml(survey: &Survey, proposal: &Proposal, store: &str, to: Option
         Some(to) => url("to", to, "SENDOFF_TO"),
         None => "# Name the target here, or pass --to.\n# to = \"kafka://localhost:9092\"\n".into(),
     };
+    text += &comment(
+        "With a row's id, this identifies its message. Keep it unchanged, and use it for no other \
+         table or database.",
+    );
+    text += &format!("source = {}\n", string(source));
     if let Some(content_type) = proposal.content_type {
         text += &format!("\n[webhook]\ncontent_type = {}\n", string(content_type));
     }

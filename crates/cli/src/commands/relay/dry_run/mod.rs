@@ -46,6 +46,10 @@ pub(crate) async fn run(
     let (mut sources, mut pauses) = (Vec::new(), Vec::new());
     if is_set_up {
         from.check(configuration).await?;
+        if let Err(error) = from.check_relaying().await {
+            tracing::warn!(%error, "a relay would refuse to start");
+        }
+
         sources.push(match &from {
             Origin::Table(table) => of_table(table, settings, limit).await?,
             Origin::Store(store) => {

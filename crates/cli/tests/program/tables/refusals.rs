@@ -1,0 +1,93 @@
+//! A relay refuses a table whose messages it would lose or reorder, and changes nothing.
+
+use super::{Database, KINDS};
+use crate::program::folder::until;
+
+const LAYOUT: &str = "to = 'file:out.jsonl'\n[layout]\nname = 'custom'\ntable = 'events'\n\
+                      id = 'id'\ntopic_prefix = 't'\nbody = 'body'";
+const SOURCE: &str = "source = 'shop'";
+const MARK: &str = "published_at = 'sent'";
+const UUID: &str = "406c07f3-26f0-4eea-a50c-109940064b8f";
+
+impl Database {
+    fn configure(&self, top: &str, layout: &str) {
+        self.folder.write("sendoff.toml", format!("{top}\n{LAYOUT}\n{layout}"));
+    }
+
+    /// Expects the relay to refuse, and `status` to give the same advice.
+    fn refuses(&self, advice: &str) {
+        let rows = "SELECT count(*) FROM events WHERE sent IS NULL";
+        let before = self.query(rows);
+
+        let relay = self.run(&["relay", "--once"]);
+        assert!(relay.code == 2 && relay.err.contains(advice), "{relay:?}");
+        assert_eq!(self.query(rows), before);
+
+        let status = self.run(&["status"]);
+        assert!(status.out.contains(advice), "{status:?}");
+    }
+
+    /// Relays, and returns this field of every message so far.
+    fn relayed(&self, field: &str) -> Vec<String> {
+        self.run(&["relay", "--once"]).ok();
+
+        let deliveries = self.folder.deliveries("out.jsonl");
+        deliveries.iter().map(|one| one[field].as_str().unwrap().to_owned()).collect()
+    }
+}
+
+fn events(kind: &str, columns: &str, id: &str) -> Database {
+    let sql = format!(
+        "CREATE TABLE events ({columns}, body text, sent bigint);
+         INSERT INTO events (id, body) VALUES ({id}, 'a')"
+    );
+    Database::new(kind, &sql)
+}
+
+#[test]
+fn numbered_rows_need_a_source() {
+    for kind in KINDS {
+        let database = events(kind, "id int PRIMARY KEY", "1");
+        database.configure("", MARK);
+        database.refuses("source = \"custom\"");
+
+        database.configure("source = 'custom'", MARK);
+        assert_eq!(database.relayed("source"), ["custom"]);
+    }
+}
+
+#[test]
+fn text_ids_need_a_source_unless_they_are_uuids() {
+    for kind in KINDS {
+        let database = events(kind, "id varchar(36) PRIMARY KEY", &format!("'{UUID}'"));
+        database.configure("", MARK);
+        assert_eq!(database.relayed("source"), ["custom"]);
+
+        database.execute("INSERT INTO events (id, body) VALUES ('order-17', 'b')");
+        database.refuses("source = \"custom\"");
+    }
+}
+
+#[test]
+fn a_running_relay_stops_at_the_first_id_that_needs_a_source() {
+    let database = events("sqlite", "id text PRIMARY KEY", &format!("'{UUID}'"));
+    database.configure("store = 'sqlite:shop.db'", MARK);
+    let relay = database.folder.start(&["relay"]);
+    until("the UUID is published", || database.query("SELECT count(sent) FROM events") == "1");
+
+    database.execute("INSERT INTO events (id, body) VALUES ('order-17', 'b')");
+    until("it refuses", || relay.err().contains("no source is set"));
+    assert_eq!(database.folder.deliveries("out.jsonl").len(), 1);
+}
+
+#[test]
+fn each_imported_table_gets_its_own_source() {
+    let [first, second] = [(); 2].map(|()| {
+        let database = events("sqlite", "id int PRIMARY KEY", "1");
+        let toml = database.import("events", &["--set", "published_at=sent"]).ok().out;
+        database.folder.write("sendoff.toml", toml);
+        database.relayed("source")
+    });
+
+    assert_ne!(first, second);
+}

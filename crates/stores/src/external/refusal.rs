@@ -1,0 +1,112 @@
+//! Finds the reasons not to relay a layout's table, each of which would lose or reorder messages.
+//!
+//! They stop claims and show as a stall. Admin commands keep working.
+
+use sendoff_core::store::{Finding, Stall, StallCause};
+use sendoff_core::{Error, Result};
+
+use super::catalog::ValueKind;
+use super::layout::{Layout, is_uuid};
+use super::table::{Driver, Plan, VERIFYING, is_transient};
+use super::terms::Terms;
+
+const RELAYING: &str = "relaying an external table";
+
+/// The reasons that the layout and the table's definition show.
+pub(crate) fn of_definition(terms: &Terms) -> Vec<Finding> {
+    [numbered_without_source(terms)].into_iter().flatten().collect()
+}
+
+/// The reasons that only a query shows.
+pub(crate) async fn of_queries(driver: &dyn Driver, terms: &Terms) -> Result<Vec<Finding>> {
+    let mut refusals = Vec::new();
+
+    if has_rows_without_source(driver, terms).await? {
+        refusals.push(missing_source(&terms.layout));
+    }
+
+    Ok(refusals)
+}
+
+/// Ids that are not UUIDs identify a message only together with a source that somebody chose.
+pub(crate) fn missing_source(layout: &Layout) -> Finding {
+    let found = format!(
+        "no source is set and the ids of {} are not UUIDs, so its messages could be dropped as \
+         duplicates of another table's",
+        layout.table()
+    );
+    let next = format!(
+        "set the top-level `source` to a name that no other table uses, or keep the identity of \
+         earlier messages with `source = \"{}\"`",
+        layout.name()
+    );
+
+    Finding::failure("source", found, next)
+}
+
+fn numbered_without_source(terms: &Terms) -> Option<Finding> {
+    let is_numbered = terms.id.is_rowid(terms.syntax.dialect)
+        || terms.id.kind().is_some_and(ValueKind::is_number);
+
+    (is_numbered && terms.layout.has_only_default_source()).then(|| missing_source(&terms.layout))
+}
+
+/// Samples the ids of the rows that would get the default source. Each claim checks its own rows too.
+async fn has_rows_without_source(driver: &dyn Driver, terms: &Terms) -> Result<bool> {
+    let is_known =
+        terms.id.kind() == Some(ValueKind::Uuid) || numbered_without_source(terms).is_some();
+    if is_known || !terms.layout.is_source_default {
+        return Ok(false);
+    }
+
+    let mut queries = vec![terms.next_ids_without_source()];
+    if terms.layout.has_only_default_source() {
+        queries.push(terms.sample(&[terms.id_text()]));
+    }
+
+    for query in queries {
+        let rows = match driver.ask(VERIFYING, &query, Vec::new()).await {
+            Err(error) if is_transient(&error) => return Err(error),
+            // A missing column or a failing expression is reported elsewhere.
+            rows => rows.unwrap_or_default(),
+        };
+        if rows.iter().filter_map(|row| row.text("c0").ok()?).any(|id| !is_uuid(&id)) {
+            return Ok(true);
+        }
+    }
+
+    Ok(false)
+}
+
+/// Joins the causes, and the remedies.
+fn joined(refusals: &[Finding]) -> (String, String) {
+    let causes: Vec<&str> = refusals.iter().map(|one| one.found.as_str()).collect();
+    let remedies: Vec<&str> = refusals.iter().filter_map(|one| one.next.as_deref()).collect();
+
+    (causes.join("; also, "), remedies.join("; also, "))
+}
+
+pub(crate) fn error(refusals: &[Finding]) -> Error {
+    let (causes, remedies) = joined(refusals);
+
+    Error::invalid(RELAYING, causes).advice(remedies)
+}
+
+impl Plan {
+    /// Fails if the table must not be relayed.
+    pub(crate) fn check_relaying(&self) -> Result<()> {
+        if self.refusals.is_empty() { Ok(()) } else { Err(error(&self.refusals)) }
+    }
+
+    /// The same as a stall.
+    pub(crate) fn stall(&self) -> Option<Stall> {
+        if self.refusals.is_empty() {
+            return None;
+        }
+
+        let (causes, remedies) = joined(&self.refusals);
+        let mut stall = Stall::new(StallCause::Schema, causes);
+        stall.advice = remedies;
+        Some(stall)
+    }
+}
