@@ -80,7 +80,9 @@ impl Backlog {
         env.sample_disk()?;
         let layout = match self.source {
             Source::Outbox(_) => "",
-            Source::OrderedDebezium => "layout.name = 'debezium'\nlayout.order = 'no'",
+            Source::OrderedDebezium => {
+                "layout.name = 'debezium'\nlayout.order = 'no'\nlayout.delete_published = true"
+            }
         };
         let run = relay_once(&program()?, layout, arguments).await?;
         let count = format!("SELECT count(*) FROM {}", self.table());

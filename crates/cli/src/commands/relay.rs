@@ -41,7 +41,6 @@ pub(crate) async fn run(
     let settings = runner::Settings::of(configuration)?;
     let until = deadline(arguments)?;
     let (from, slot) = Slot::open(configuration)?;
-    from.warn_of_deletes();
     let target = Targets::open(configuration)?;
     let stop = Stop::listen()?;
     let (is_unread, gap) = (AtomicBool::new(false), OnceLock::new());

@@ -1,11 +1,12 @@
-//! A layout without a column that marks published rows empties its table, and says so.
+//! A layout without a column that marks published rows empties its table, but only if that is confirmed.
 
 use sendoff_conformance::servers::{Postgres, fresh_database, fresh_mysql_database, mysql_execute};
 use serde_json::Value;
 
 use crate::program::folder::Folder;
 
-const TABLE: &str = "CREATE TABLE events (id int PRIMARY KEY, body text, done timestamp NULL)";
+const TABLE: &str = "CREATE TABLE events (id int PRIMARY KEY, body text, done timestamp NULL);
+    INSERT INTO events (id, body) VALUES (1, 'a')";
 const MARK: &str = "published_at = 'done'";
 
 fn configure(folder: &Folder, store: &str, more: &str) {
@@ -16,16 +17,23 @@ fn configure(folder: &Folder, store: &str, more: &str) {
     folder.write("sendoff.toml", text);
 }
 
-fn warns_until_confirmed(folder: &Folder, store: &str) {
-    for (more, grade) in [("", "warning"), ("delete_published = true", "ok"), (MARK, "absent")] {
+fn refuses_until_confirmed(folder: &Folder, store: &str) {
+    let cases = [("", "failure", 0), (MARK, "absent", 1), ("delete_published = true", "ok", 2)];
+
+    for (more, grade, published) in cases {
         configure(folder, store, more);
         let doctor = folder.run(&["doctor", "--json"]).json();
         let mut findings = doctor["findings"].as_array().unwrap().iter();
         let finding = findings.find(|finding| finding["check"] == "deletes");
         assert_eq!(finding.map_or(&Value::from("absent"), |one| &one["grade"]), grade, "{doctor}");
-        let log = folder.run(&["relay", "--once"]).ok().err;
-        let warning = "publishes every row of events, including old ones, and then deletes it";
-        assert_eq!(log.contains(warning), grade == "warning", "{more}: {log}");
+
+        let relay = folder.run(&["relay", "--once"]);
+        if published == 0 {
+            assert!(relay.code == 2 && relay.err.contains("delete_published = true"), "{relay:?}");
+        } else {
+            relay.ok();
+            assert_eq!(folder.deliveries("out.jsonl").len(), published, "{more}");
+        }
     }
 }
 
@@ -37,7 +45,7 @@ fn sqlite() -> Folder {
 
 #[test]
 fn on_sqlite() {
-    warns_until_confirmed(&sqlite(), "sqlite:shop.db");
+    refuses_until_confirmed(&sqlite(), "sqlite:shop.db");
 }
 
 #[test]
@@ -46,14 +54,14 @@ fn on_postgres() {
     let psql =
         std::process::Command::new(Postgres::psql().unwrap()).args([&url, "-Xqc", TABLE]).status();
     assert!(psql.unwrap().success());
-    warns_until_confirmed(&Folder::new(), &url);
+    refuses_until_confirmed(&Folder::new(), &url);
 }
 
 #[test]
 fn on_mysql() {
     let url = fresh_mysql_database().unwrap();
     mysql_execute(&url, TABLE).unwrap();
-    warns_until_confirmed(&Folder::new(), &url);
+    refuses_until_confirmed(&Folder::new(), &url);
 }
 
 #[test]

@@ -181,7 +181,8 @@ impl Database {
 
     /// Returns a table with a custom column mapping.
     pub(crate) fn mapped(&self, mapping: sendoff::Mapping) -> Table {
-        self.layout(&Layout::mapped("custom", mapping).unwrap(), MessageRows::of_source("custom"))
+        let layout = Layout::mapped("custom", mapping).unwrap().with_deletes_confirmed();
+        self.layout(&layout, MessageRows::of_source("custom"))
     }
 
     /// Creates the table `messaging_outbox`.

@@ -69,9 +69,16 @@ async fn a_debezium_table_is_relayed_by_its_topic_rule_and_its_rows_are_deleted(
     db.execute(&insert(ID[1], 2)).await;
     let mapping = Mapping { order: some("at"), ..Mapping::debezium() };
     let layout = Layout::mapped("debezium", mapping).unwrap();
-    let table = db.layout(&layout, MessageRows::of_source("debezium"));
-    table.verify().await.unwrap();
     let target = MemoryPublisher::new();
+
+    let unconfirmed = db.layout(&layout, MessageRows::of_source("debezium"));
+    let relay = run(unconfirmed.claims(), &target);
+    until("it refuses", || async { !relay.reports("store").is_empty() }).await;
+    relay.stop().await;
+    assert!(target.ids().is_empty());
+
+    let table = db.layout(&layout.with_deletes_confirmed(), MessageRows::of_source("debezium"));
+    table.verify().await.unwrap();
     assert_eq!(drain(&table, &target, 10).await, OnceEnd::Drained);
     assert_eq!(target.ids(), ID);
     let message = target.deliveries()[0].message.clone();

@@ -1,6 +1,6 @@
 //! Diagnostics for an external table: its definition, its statements and its backlog.
 
-use sendoff_core::store::{Finding, Stats};
+use sendoff_core::store::{Finding, Grade, Stats};
 use sendoff_core::text::{counted, plural};
 use sendoff_core::{Error, Result};
 
@@ -31,7 +31,7 @@ pub(crate) async fn examine(
             return vec![missing];
         }
         findings.push(Finding::ok("table", format!("{} has every column", layout.table())));
-        findings.extend(layout.deletion());
+        findings.extend(layout.deletion().filter(|finding| finding.grade == Grade::Ok));
         findings.extend(storage(layout, &terms.description));
         findings.extend([quarantine(&terms), index(&terms)]);
         findings.extend(key_index(&terms));

@@ -109,7 +109,8 @@ impl Layout {
         self.is_source_default && message.source() == self.name && !is_uuid(message.id())
     }
 
-    /// Confirms that published rows are to be deleted, so that [`Self::deletion`] does not warn.
+    /// Confirms that published rows are to be deleted, as they are if no column marks them.
+    /// Such a table is not relayed without this.
     #[must_use]
     pub fn with_deletes_confirmed(mut self) -> Self {
         self.deletes_confirmed = true;
@@ -117,7 +118,7 @@ impl Layout {
     }
 
     /// Reports that the relay deletes published rows, if no column marks them as published. The
-    /// finding is a warning until [confirmed](Self::with_deletes_confirmed).
+    /// finding is a failure until [confirmed](Self::with_deletes_confirmed).
     #[must_use]
     pub fn deletion(&self) -> Option<Finding> {
         const CHECK: &str = "deletes";
@@ -126,7 +127,7 @@ impl Layout {
             return None;
         }
         let found = format!(
-            "no column marks rows as published, so the relay publishes every row of {}, including \
+            "no column marks rows as published, so relaying publishes every row of {}, including \
              old ones, and then deletes it",
             mapping.table
         );
@@ -134,7 +135,7 @@ impl Layout {
                     deletion, set `delete_published = true`";
         Some(match self.deletes_confirmed {
             true => Finding::ok(CHECK, found),
-            false => Finding::warning(CHECK, found, next),
+            false => Finding::failure(CHECK, found, next),
         })
     }
 
@@ -339,7 +340,8 @@ impl Default for StatusWords {
 impl Mapping {
     /// Maps `outboxevent`, the table of Debezium's outbox event router: `id`, `aggregatetype`,
     /// `aggregateid`, `type` and `payload`. The topic is `outbox.event.` followed by the aggregate
-    /// type, and the key is the aggregate id. Published rows are deleted.
+    /// type, and the key is the aggregate id. Published rows are deleted, which needs
+    /// [`Layout::with_deletes_confirmed`].
     #[must_use]
     pub fn debezium() -> Self {
         let some = |name: &str| Some(name.to_owned());

@@ -2,7 +2,7 @@
 //!
 //! They stop claims and show as a stall. Admin commands keep working.
 
-use sendoff_core::store::{Finding, Stall, StallCause};
+use sendoff_core::store::{Finding, Grade, Stall, StallCause};
 use sendoff_core::{Error, Result};
 
 use super::catalog::ValueKind;
@@ -14,7 +14,9 @@ const RELAYING: &str = "relaying an external table";
 
 /// The reasons that the layout and the table's definition show.
 pub(crate) fn of_definition(terms: &Terms) -> Vec<Finding> {
-    [numbered_without_source(terms)].into_iter().flatten().collect()
+    let unconfirmed = terms.layout.deletion().filter(|finding| finding.grade == Grade::Failure);
+
+    [numbered_without_source(terms), unconfirmed].into_iter().flatten().collect()
 }
 
 /// The reasons that only a query shows.

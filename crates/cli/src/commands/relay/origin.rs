@@ -37,15 +37,6 @@ impl Origin {
         })
     }
 
-    /// Warns that the relay will empty the table, unless the configuration confirms it.
-    pub(super) fn warn_of_deletes(&self) {
-        if let Self::Table(table) = self
-            && let Some(Finding { found, next: Some(advice), .. }) = table.layout.deletion()
-        {
-            tracing::warn!(event = "deletes_rows", table = table.layout.table(), advice, "{found}");
-        }
-    }
-
     /// Warns of emitted messages that no relay publishes, and returns whether it did.
     pub(super) async fn warn_of_emitted(&self, configuration: &Configuration) -> bool {
         let Self::Store(store) = self else { return false };

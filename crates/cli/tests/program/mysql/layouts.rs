@@ -31,7 +31,7 @@ fn the_babelqueue_table_is_created_relayed_and_dropped() {
 
 #[test]
 fn a_debezium_table_is_relayed_in_order_and_emptied() {
-    let shop = with_layout("name = 'debezium'\norder = 'no'");
+    let shop = with_layout("name = 'debezium'\norder = 'no'\ndelete_published = true");
     shop.sql(
         "CREATE TABLE outboxevent (id BINARY(16) PRIMARY KEY, aggregatetype VARCHAR(255), \
              aggregateid VARCHAR(255), type VARCHAR(255), payload JSON, \
@@ -52,7 +52,7 @@ fn a_debezium_table_is_relayed_in_order_and_emptied() {
 fn a_row_of_a_custom_table_is_quarantined_and_requeued() {
     let shop = with_layout(
         "name = 'custom'\ntable = 'order'\norder = 'no'\nid = 'no'\ntopic = 'about'\n\
-         body = 'text'\nquarantine_reason = 'why'",
+         body = 'text'\nquarantine_reason = 'why'\ndelete_published = true",
     );
     shop.sql(
         "CREATE TABLE `order` (no INT PRIMARY KEY, about TEXT, text BLOB, why TEXT);

@@ -96,7 +96,7 @@ impl Db {
     fn open(&self, mapping: Mapping, rules: impl FnOnce(&mut Rules)) -> Outbox {
         let mut all = Rules::default();
         rules(&mut all);
-        let layout = Layout::mapped_with("custom", mapping, all).unwrap();
+        let layout = Layout::mapped_with("custom", mapping, all).unwrap().with_deletes_confirmed();
         let rows = MessageRows::of_source("shop");
         match &self.server {
             Server::MySql(url) => {

@@ -47,7 +47,10 @@ impl Database {
     }
 
     fn open(&self, mapping: Mapping, sharing: Sharing) -> Arc<MySqlEngine> {
-        let layout = Layout::mapped("custom", mapping).unwrap().with_sharing(sharing);
+        let layout = Layout::mapped("custom", mapping)
+            .unwrap()
+            .with_sharing(sharing)
+            .with_deletes_confirmed();
         let rows = MessageRows::of_source("shop");
         Arc::new(MySqlEngine::of_layout(&self.0, &MySqlOptions::default(), &layout, rows).unwrap())
     }

@@ -41,7 +41,6 @@ pub(crate) async fn run(
     let settings = &Settings::of(configuration)?;
     let routing = Routing::open(configuration)?;
     let (from, slot) = Slot::open(configuration)?;
-    from.warn_of_deletes();
     let (in_slot, is_set_up) = slot.preview(limit).await?;
     let (mut sources, mut pauses) = (Vec::new(), Vec::new());
     if is_set_up {
