@@ -116,7 +116,7 @@ pub(crate) fn letters() -> Mapping {
 pub(crate) fn letters_table(db: &Database, name: &str) -> String {
     let (number, time, json) = match db.is_postgres() {
         true => ("bigint GENERATED ALWAYS AS IDENTITY", "timestamp", "json"),
-        false => ("INTEGER PRIMARY KEY", "TEXT", "TEXT"),
+        false => ("INTEGER PRIMARY KEY AUTOINCREMENT", "TEXT", "TEXT"),
     };
     format!(
         "CREATE TABLE {name} (no {number}, sender text, about text, to_whom text, extra {json}, text text, \
@@ -192,7 +192,7 @@ async fn a_row_with_invalid_headers_is_quarantined_and_others_are_published(db: 
 
 async fn a_table_with_a_schema_and_odd_names_is_relayed(db: Database) {
     if !db.is_postgres() {
-        db.execute("CREATE TABLE \"Odd Table\" (\"the id\" INTEGER PRIMARY KEY, \"b:y\" BLOB)")
+        db.execute("CREATE TABLE \"Odd Table\" (\"the id\" INTEGER PRIMARY KEY AUTOINCREMENT, \"b:y\" BLOB)")
             .await;
         db.execute("INSERT INTO \"Odd Table\" (\"b:y\") VALUES (x'00ff')").await;
     } else {

@@ -34,6 +34,8 @@ pub struct ColumnDescription {
     pub is_serial: bool,
     /// The labels of an enum.
     pub labels: Vec<String>,
+    /// Whether the database can give a new row the number of a deleted one.
+    pub(crate) reuses_numbers: bool,
 }
 
 /// A family of column types. On SQLite it reflects the declared type, which values need not follow.
@@ -149,6 +151,12 @@ impl ColumnDescription {
             default: default.as_deref().and_then(constant),
             is_serial: flag(row, "is_serial"),
             labels,
+            reuses_numbers: match dialect {
+                Dialect::Sqlite => {
+                    flag(row, "is_serial") && !has_autoincrement(&text(row, "definition"))
+                }
+                Dialect::Postgres | Dialect::MySql => flag(row, "reuses_numbers"),
+            },
         }
     }
 
@@ -218,6 +226,33 @@ fn constant(default: &str) -> Option<String> {
     let quoted = default.strip_prefix('\'').or_else(|| default.strip_prefix("b'"));
     let inner = quoted.and_then(|rest| Some(rest.rsplit_once('\'')?.0));
     Some(inner.map_or_else(|| default.to_owned(), |inner| inner.replace("''", "'")))
+}
+
+/// Whether SQLite's definition of a table has this keyword, outside comments and quotes.
+fn has_autoincrement(definition: &str) -> bool {
+    const SKIPPED: [(&str, &str); 6] =
+        [("--", "\n"), ("/*", "*/"), ("'", "'"), ("\"", "\""), ("`", "`"), ("[", "]")];
+    let is_in_word = |c: char| c.is_alphanumeric() || c == '_' || c == '$';
+
+    let mut rest = definition;
+    while let Some(first) = rest.chars().next() {
+        let skipped =
+            SKIPPED.iter().find_map(|(start, end)| Some((rest.strip_prefix(start)?, end)));
+
+        if let Some((inside, end)) = skipped {
+            rest = inside.split_once(end).map_or("", |(_, after)| after);
+        } else if is_in_word(first) {
+            let (word, after) = rest.split_at(rest.find(|c| !is_in_word(c)).unwrap_or(rest.len()));
+            if word.eq_ignore_ascii_case("autoincrement") {
+                return true;
+            }
+            rest = after;
+        } else {
+            rest = &rest[first.len_utf8()..];
+        }
+    }
+
+    false
 }
 
 fn text(row: &ExternalRow, name: &str) -> String {

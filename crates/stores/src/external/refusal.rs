@@ -7,6 +7,7 @@ use sendoff_core::{Error, Result};
 
 use super::catalog::ValueKind;
 use super::layout::{Layout, is_uuid};
+use super::named_sql::Dialect;
 use super::table::{Driver, Plan, VERIFYING, is_transient};
 use super::terms::Terms;
 
@@ -16,7 +17,7 @@ const RELAYING: &str = "relaying an external table";
 pub(crate) fn of_definition(terms: &Terms) -> Vec<Finding> {
     let unconfirmed = terms.layout.deletion().filter(|finding| finding.grade == Grade::Failure);
 
-    [numbered_without_source(terms), unconfirmed].into_iter().flatten().collect()
+    [numbered_without_source(terms), unconfirmed, reused_ids(terms)].into_iter().flatten().collect()
 }
 
 /// The reasons that only a query shows.
@@ -78,6 +79,41 @@ async fn has_rows_without_source(driver: &dyn Driver, terms: &Terms) -> Result<b
     }
 
     Ok(false)
+}
+
+/// A new row with the id of a deleted one would be dropped as a duplicate, and then deleted too.
+fn reused_ids(terms: &Terms) -> Option<Finding> {
+    let dialect = terms.syntax.dialect;
+    let columns = &terms.description.columns;
+
+    let is_reused = match &terms.id.column {
+        Some(id) => id.reuses_numbers,
+        None if terms.id.is_rowid(dialect) && !columns.is_empty() => {
+            columns.iter().all(|column| column.reuses_numbers || !column.is_serial)
+        }
+        None => false,
+    };
+    if !is_reused || terms.layout.deletion().is_none() {
+        return None;
+    }
+
+    let (cause, cure) = match dialect {
+        Dialect::Postgres => ("its sequence cycles or is unlogged", "alter the sequence"),
+        Dialect::MySql => ("the MEMORY engine restarts its counter", "move the table to InnoDB"),
+        Dialect::Sqlite => ("it has no AUTOINCREMENT", "recreate the table with AUTOINCREMENT"),
+    };
+    let found = format!(
+        "a new row of {} can get the {} of a deleted one, because {cause}, and its message would be \
+         dropped as a duplicate",
+        terms.layout.table(),
+        terms.id.shown()
+    );
+    let next = format!(
+        "{cure}, or set `id` in [layout] to a column or expression that never repeats, or keep \
+         the rows with `published_at`"
+    );
+
+    Some(Finding::failure("id", found, next))
 }
 
 /// Joins the causes, and the remedies.

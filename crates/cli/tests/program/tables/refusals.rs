@@ -91,3 +91,29 @@ fn each_imported_table_gets_its_own_source() {
 
     assert_ne!(first, second);
 }
+
+#[test]
+fn rows_are_not_deleted_if_their_ids_can_return() {
+    let columns = "body varchar(9), sent bigint";
+    let cycle =
+        "CREATE SEQUENCE numbers CYCLE; CREATE TABLE events (id int DEFAULT nextval('numbers')";
+
+    for (kind, start, end) in [
+        ("sqlite", "CREATE TABLE events (id INTEGER PRIMARY KEY /* no AUTOINCREMENT */", ""),
+        ("postgres", "CREATE TABLE events (id int GENERATED ALWAYS AS IDENTITY (CYCLE)", ""),
+        ("postgres", cycle, ""),
+        ("mysql", "CREATE TABLE events (id int AUTO_INCREMENT PRIMARY KEY", "ENGINE = MEMORY"),
+    ] {
+        let sql = format!("{start}, {columns}) {end}; INSERT INTO events (body) VALUES ('a')");
+        let database = Database::new(kind, &sql);
+        database.configure(SOURCE, "delete_published = true");
+        database.refuses("never repeats");
+
+        let import = database.import("events", &["--set", "delete_published=true"]);
+        assert!(import.code == 2 && import.err.contains("never repeats"), "{import:?}");
+    }
+
+    let database = events("sqlite", "id INTEGER PRIMARY KEY AUTOINCREMENT", "1");
+    database.configure(SOURCE, "delete_published = true");
+    assert_eq!(database.relayed("id"), ["1"]);
+}

@@ -83,9 +83,10 @@ impl Db {
     /// Creates `events` anew, with `no`, `body` and more columns, and fills those that are `named`.
     /// The rows are numbered from 1.
     async fn events(&self, columns: &str, named: &str, rows: &[&str]) {
+        let key = self.pick(["PRIMARY KEY", "PRIMARY KEY", "PRIMARY KEY AUTOINCREMENT"]);
         let mut sql = format!(
             "DROP TABLE IF EXISTS events; \
-             CREATE TABLE events (no integer PRIMARY KEY, body varchar(200) DEFAULT 'b', {columns})"
+             CREATE TABLE events (no integer {key}, body varchar(200) DEFAULT 'b', {columns})"
         );
         for (no, row) in (1..).zip(rows) {
             sql += &format!("; INSERT INTO events (no, {named}) VALUES ({no}, {row})");

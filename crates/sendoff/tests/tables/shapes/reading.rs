@@ -90,7 +90,7 @@ async fn an_expression_that_fails_on_one_row_stops_no_other(db: Db) {
 async fn any_legal_name_is_accepted(db: Db) {
     let (table, long) = (r#""a.b ""c"" `d` :e?""#, "é".repeat(db.pick([31, 64, 80])));
     db.execute(&format!(
-        r#"CREATE TABLE {table} ("x.y" integer PRIMARY KEY, "a, b" integer, "(body)" text, "{long}" text);
+        r#"CREATE TABLE {table} ("x.y" int PRIMARY KEY, "a, b" integer, "(body)" text, "{long}" text);
            INSERT INTO {table} VALUES (1, 2, 'second', NULL), (2, 1, 'first', NULL)"#
     ))
     .await;

@@ -133,7 +133,9 @@ fn catalog(table: &str) -> [String; 2] {
         "SELECT column_name AS name, column_type AS type_name, is_nullable = 'YES' AS nullable, \
                 column_default AS default_value, extra LIKE '%auto_increment%' AS is_serial, \
                 (SELECT IF(engine = 'InnoDB', 'table', COALESCE(engine, 'view')) \
-                   FROM information_schema.tables WHERE {is_table} LIMIT 1) AS storage \
+                   FROM information_schema.tables WHERE {is_table} LIMIT 1) AS storage, \
+                extra LIKE '%auto_increment%' AND EXISTS (SELECT 1 FROM information_schema.tables \
+                  WHERE {is_table} AND engine = 'MEMORY') AS reuses_numbers \
            FROM information_schema.columns WHERE {is_table} ORDER BY ordinal_position"
     );
     let indexes = format!(

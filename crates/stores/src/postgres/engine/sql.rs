@@ -111,10 +111,20 @@ fn catalog(table: &str) -> [String; 2] {
                      WHEN EXISTS (SELECT FROM pg_catalog.pg_class p WHERE p.relpersistence = 'u' \
                             AND (p.oid = c.oid OR p.oid IN (SELECT i.inhrelid \
                                   FROM pg_catalog.pg_inherits i WHERE i.inhparent = c.oid))) \
-                     THEN 'unlogged' ELSE 'table' END AS storage \
+                     THEN 'unlogged' ELSE 'table' END AS storage, \
+                EXISTS (SELECT FROM pg_catalog.pg_sequence s \
+                          JOIN pg_catalog.pg_class q ON q.oid = s.seqrelid \
+                         WHERE (s.seqcycle OR q.relpersistence = 'u') AND q.oid IN ( \
+                               SELECT n.objid FROM pg_catalog.pg_depend n \
+                                WHERE n.refclassid = c.tableoid AND n.refobjid = c.oid \
+                                  AND n.refobjsubid = a.attnum AND n.deptype = 'i' \
+                                UNION ALL SELECT n.refobjid FROM pg_catalog.pg_depend n \
+                                WHERE n.classid = e.catalog_id AND n.objid = e.default_id) \
+                       )::integer AS reuses_numbers \
            FROM pg_catalog.pg_class c JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid \
            JOIN pg_catalog.pg_type y ON y.oid = a.atttypid \
-           LEFT JOIN LATERAL (SELECT pg_get_expr(d.adbin, d.adrelid) AS default_value \
+           LEFT JOIN LATERAL (SELECT pg_get_expr(d.adbin, d.adrelid) AS default_value, \
+                       d.tableoid AS catalog_id, d.oid AS default_id \
                   FROM pg_catalog.pg_attrdef d \
                  WHERE d.adrelid = c.oid AND d.adnum = a.attnum) e ON true \
           WHERE c.oid = {table} AND c.relkind IN ('r', 'p', 'v', 'f') \

@@ -47,7 +47,9 @@ fn catalog(table: &str) -> [String; 2] {
         "SELECT name, type AS type_name, NOT \"notnull\" AND pk = 0 AS nullable, \
                 dflt_value AS default_value, {is_rowid} AS is_serial, \
                 (SELECT CASE l.type WHEN 'virtual' THEN 'foreign' ELSE l.type END \
-                   FROM pragma_table_list({table}) l) AS storage \
+                   FROM pragma_table_list({table}) l) AS storage, \
+                (SELECT s.sql FROM sqlite_master s \
+                  WHERE s.type = 'table' AND s.name = {table} COLLATE NOCASE) AS definition \
            FROM pragma_table_xinfo({table}) ORDER BY cid"
     );
     let indexes = format!(
