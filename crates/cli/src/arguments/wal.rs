@@ -9,6 +9,9 @@ pub(crate) enum WalCommand {
         /// Publish the table's existing rows first
         #[arg(long)]
         snapshot: bool,
+        /// Leave the table's existing rows unpublished
+        #[arg(long, conflicts_with = "snapshot")]
+        skip_existing: bool,
         /// Continue after a lost slot or altered publication, although messages may be missing
         #[arg(long)]
         accept_gap: bool,

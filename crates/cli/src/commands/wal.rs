@@ -19,9 +19,12 @@ pub(crate) async fn run(
     let store = crate::wal::open(configuration)?;
     let name = &store.options().slot;
     let findings = match *command {
-        WalCommand::Init { snapshot, accept_gap } => {
+        WalCommand::Init { snapshot, skip_existing, accept_gap } => {
             let mut init = WalInit::default();
-            (init.snapshot, init.accept_gap) = (snapshot, accept_gap);
+            init.snapshot = snapshot;
+            init.skip_existing = skip_existing;
+            init.accept_gap = accept_gap;
+
             store.init(init).await?
         }
         WalCommand::Status => {

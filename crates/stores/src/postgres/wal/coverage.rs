@@ -7,6 +7,7 @@ use tokio_postgres::{Client, Row, SimpleQueryMessage};
 use super::connection::OPERATION;
 use super::settings::needs;
 use super::source::Source;
+use crate::external::table::is_transient;
 use crate::postgres::error::from_driver;
 use crate::postgres::sql::publication as sql;
 use crate::postgres::sql::wal::Change;
@@ -77,11 +78,42 @@ impl Source {
         Ok(None)
     }
 
-    /// Says whether pending rows precede a new slot. `client` is in the slot's snapshot.
+    /// Fails the setup if a new slot would leave pending rows behind.
+    pub(super) async fn existing_rows(&self, facts: &Row) -> Result<Option<Finding>> {
+        let others = self.other_facts(facts).await?;
+        let query = self.any_pending(&Vec::from_iter([facts].into_iter().chain(&others)));
+
+        let check = async {
+            let checkout = self.catalog.checkout(OPERATION).await?;
+            let has_rows = self.returns_rows(checkout.client(), &query).await?;
+            checkout.keep();
+            Ok(has_rows)
+        };
+        let found = match self.catalog.bounded(OPERATION, check).await {
+            Ok(false) => return Ok(None),
+            Ok(true) => "the table has rows, which a new slot would not publish".to_owned(),
+            Err(error) if is_transient(&error) => return Err(error),
+            // Relaying needs neither the right to read the table nor its status columns.
+            Err(error) => {
+                format!("the table may have rows, which a new slot would not publish: {error}")
+            }
+        };
+
+        let next = "pass --snapshot to publish them first, or --skip-existing to leave them";
+        Ok(Some(Finding::failure("wal-snapshot", found, next)))
+    }
+
+    fn any_pending(&self, tables: &[&Row]) -> String {
+        let each = tables.iter().filter_map(|facts| Some(sql::any_row(&self.pending_rows(facts)?)));
+
+        each.collect::<Vec<_>>().join("; ")
+    }
+
+    /// Says whether pending rows precede the slot that replaces a lost one. `client` is in its snapshot.
     pub(super) async fn skipped_rows(&self, tables: &[&Row], client: &Client) -> Finding {
         const CHECK: &str = "wal-snapshot";
-        let each = tables.iter().filter_map(|facts| Some(sql::any_row(&self.pending_rows(facts)?)));
-        let (query, slot) = (each.collect::<Vec<_>>().join("; "), &self.options.slot);
+        let query = self.any_pending(tables);
+        let slot = &self.options.slot;
         let rows =
             match self.outbox.admin.bounded(OPERATION, self.returns_rows(client, &query)).await {
                 Ok(false) => {

@@ -57,6 +57,8 @@ impl WalOptions {
 pub struct WalInit {
     /// Copy the table's pending rows to the outbox when creating the slot, to publish them first.
     pub snapshot: bool,
+    /// Leave those rows unpublished. A table that has any needs this or `snapshot`.
+    pub skip_existing: bool,
     /// Continue although messages may be missing, replacing the slot only if it is lost.
     pub accept_gap: bool,
 }

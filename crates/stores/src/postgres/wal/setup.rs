@@ -35,7 +35,7 @@ impl WalStore {
     /// Database errors, or [`ErrorKind::Invalid`] if an existing slot cannot be adopted.
     pub async fn init(&self, init: WalInit) -> Result<Vec<Finding>> {
         let (source, limits) = (&self.shared.source, Limits::default());
-        let copies = init.snapshot && source.external.is_some();
+        let mut copies = init.snapshot && source.external.is_some();
         // Outside a recovery, the layout has probably been forgotten.
         if init.snapshot && !copies && !init.accept_gap {
             return Err(Error::invalid(OPERATION, "a snapshot needs a table")
@@ -43,6 +43,14 @@ impl WalStore {
         }
         let facts = source.facts().await?;
         let mut findings = source.prerequisites(&facts).await?;
+
+        let is_undecided = !init.snapshot && !init.skip_existing && failure(&findings).is_none();
+        if is_undecided && Box::pin(source.starts_anew(&facts, init.accept_gap)).await? {
+            findings.extend(Box::pin(source.existing_rows(&facts)).await?);
+            // Rows can still arrive before the slot exists.
+            copies = true;
+        }
+
         if failure(&findings).is_none()
             && source.outbox.schema().await?.state == SchemaState::Missing
         {
@@ -71,7 +79,7 @@ impl WalStore {
             && (gap.is_none() || init.accept_gap)
         {
             if gap.is_some() || !slot.as_ref().is_some_and(|slot| slot.is_complete) {
-                notes.extend(Box::pin(source.set_up(&facts, slot.as_ref(), copies)).await?);
+                notes.extend(Box::pin(source.set_up(&facts, slot.as_ref(), copies, init)).await?);
             } else if copies {
                 let found = "the slot was set up earlier, so no rows were copied now";
                 notes.push(Finding::warning(
@@ -143,6 +151,23 @@ fn check_adoption(options: &WalOptions, is_usable: bool, copies: bool) -> Result
 }
 
 impl Source {
+    /// Whether `init` would create a table's first slot, rather than adopt one or recover from a gap.
+    async fn starts_anew(&self, facts: &Row, accepts_gap: bool) -> Result<bool> {
+        if self.external.is_none() {
+            return Ok(false);
+        }
+
+        let earlier = match self.registration().await {
+            Err(error) if error.kind() == ErrorKind::SchemaMissing => None,
+            earlier => earlier?,
+        };
+
+        Ok(match earlier {
+            Some(earlier) => !earlier.is_complete && !accepts_gap,
+            None => !facts.get::<_, bool>("has_slot"),
+        })
+    }
+
     async fn apply(&self, operation: &'static str, change: &Change<'_>) -> Result<()> {
         let pool = &self.outbox.admin;
         pool.bounded(operation, async {
@@ -168,6 +193,7 @@ impl Source {
         facts: &Row,
         earlier: Option<&Registration>,
         copies: bool,
+        init: WalInit,
     ) -> Result<Vec<Finding>> {
         let WalOptions { slot, publication, .. } = &self.options;
         let exists: bool = facts.get("has_slot");
@@ -210,7 +236,10 @@ impl Source {
             && !copies
             && (is_new || earlier.is_some_and(|earlier| !earlier.is_complete))
         {
-            notes.push(self.skipped_rows(&all, &connection.client).await);
+            notes.push(match init.skip_existing {
+                true => Finding::ok("wal-snapshot", "existing rows were skipped"),
+                false => self.skipped_rows(&all, &connection.client).await,
+            });
         }
         // The catalog is read during this transaction, which must leave it the working connection.
         let pool = Pool::new(&self.outbox.connector, Use::Admin, Priority::Urgent);

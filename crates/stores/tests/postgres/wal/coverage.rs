@@ -180,12 +180,20 @@ async fn a_row_that_an_update_brings_into_a_row_filter_is_never_sent_without_its
 }
 
 #[tokio::test]
-async fn a_new_slot_warns_of_the_rows_before_it() {
+async fn a_new_slot_is_refused_until_the_rows_before_it_are_copied_or_skipped() {
     let shop = Shop::with(config(), TABLE).await;
-    for grade in [Grade::Ok, Grade::Warning] {
-        let findings = shop.store().init(WalInit::default()).await.unwrap();
-        assert_eq!(findings.iter().find(|one| one.check == "wal-snapshot").unwrap().grade, grade);
-        shop.store().drop_slot(WalDrop::IfDrained).await.unwrap();
-        shop.steps("+a1").await;
-    }
+    shop.steps("+a1").await;
+
+    let refused = failures(shop.store().init(WalInit::default()).await.unwrap());
+    assert_eq!(Vec::from_iter(refused.iter().map(|one| one.check)), ["wal-snapshot"]);
+    assert_eq!(shop.value("count(*) FROM pg_replication_slots").await, "0");
+    assert_eq!(shop.value("to_regnamespace('sendoff')").await, "");
+
+    let mut skip = WalInit::default();
+    skip.skip_existing = true;
+    shop.init(skip).await;
+    shop.steps("+a2").await;
+    shop.init(WalInit::default()).await;
+    shop.drain().await;
+    assert_eq!(shop.delivered(), "a2");
 }

@@ -26,8 +26,11 @@ async fn the_printed_statements_prepare_a_stock_server_with_tls_and_channel_bind
     let port = shop.server.port();
     shop.url =
         format!("postgres://app:p@127.0.0.1:{port}/postgres?sslmode=allow&channel_binding=require");
+    // The role may not read the table.
+    let mut init = WalInit::default();
+    init.skip_existing = true;
     for expected in [&["wal-settings", "wal-role", "wal-publication"][..], &["wal-privileges"]] {
-        let failures = failures(shop.store().init(WalInit::default()).await.unwrap());
+        let failures = failures(shop.store().init(init).await.unwrap());
         assert_eq!(failures.iter().map(|one| one.check).collect::<Vec<_>>(), expected);
         for failure in failures {
             let next = failure.next.unwrap();
@@ -41,7 +44,7 @@ async fn the_printed_statements_prepare_a_stock_server_with_tls_and_channel_bind
         shop.server.restart().unwrap();
         shop.client = connect(&shop.server.url()).await;
     }
-    shop.init(WalInit::default()).await;
+    shop.init(init).await;
     shop.sql(&insert("a1")).await;
     shop.drain().await;
     assert_eq!(shop.delivered(), "a1");
