@@ -22,7 +22,9 @@ pub(crate) fn open(configuration: &Configuration) -> Result<WalStore, Error> {
     options.slot = text(&settings::WAL_SLOT);
     options.publication = text(&settings::WAL_PUBLICATION);
     options.spill_bytes = given.bytes(&settings::WAL_SPILL_BYTES)? as u64;
-    options.prefix = Some(text(&settings::WAL_PREFIX)).filter(|prefix| prefix != "none");
+    let prefix = configuration.text(&settings::WAL_PREFIX);
+    options.prefix = prefix.filter(|prefix| *prefix != "none").map(str::to_owned);
+    options.ignores_messages = prefix == Some("none");
     let tables = text(&settings::WAL_TABLES);
     options.tables = tables.split_terminator(',').map(|it| it.trim().to_owned()).collect();
     options.skips_children = text(&settings::WAL_CHILD_TABLES) == "skip";
@@ -37,7 +39,7 @@ pub(crate) fn open(configuration: &Configuration) -> Result<WalStore, Error> {
     }
     let outbox = outbox(configuration)?;
     let Some(layout) = layout else {
-        if options.prefix.is_some() && configuration.set(&settings::WAL_PREFIX).is_some() {
+        if options.prefix.is_some() {
             return Err(Error::invalid(store::OPERATION, "wal.prefix needs a layout")
                 .advice("pass --layout, or unset wal.prefix and call sendoff.emit"));
         }
@@ -68,11 +70,7 @@ pub(crate) async fn examine(
     if !configuration.is_wal() {
         return Ok(());
     }
-    for mut finding in open(configuration)?.examine(limits).await {
-        // A user who sets a prefix wants logical messages, and may be unable to revoke them.
-        if finding.check == "wal-publishers" && configuration.set(&settings::WAL_PREFIX).is_some() {
-            finding = Finding::ok(finding.check, finding.found);
-        }
+    for finding in open(configuration)?.examine(limits).await {
         if !findings
             .iter()
             .any(|known| (known.check, known.grade) == (finding.check, finding.grade))

@@ -99,8 +99,7 @@ settings! { WAL:
         .default("1GiB").flag("spill-bytes", "SIZE")
         .help("Slot lag at which waiting messages move to Sendoff's outbox");
     WAL_PREFIX = Setting::new("wal.prefix", Kind::Text)
-        .default("sendoff")
-        .help("Prefix of the `pg_logical_emit_message` calls to publish beside a layout, or `none`");
+        .help("Prefix of the `pg_logical_emit_message` calls to publish beside a layout, or `none` to ignore all");
     WAL_TABLES = Setting::new("wal.tables", Kind::Text)
         .help("Comma-separated patterns for the `SCHEMA.TABLE` names to read instead of `layout.table`");
     WAL_CHILD_TABLES = Setting::new("wal.child_tables", Kind::Word(&["publish", "skip"]))

@@ -51,7 +51,9 @@ async fn continues(release: &str, is_advanced: bool) {
     assert_eq!(outbox.migrate().await.unwrap().state, SchemaState::Current);
     let layout = Layout::mapped("debezium", Mapping::debezium()).unwrap();
     let rows = MessageRows::of_source("debezium");
-    let store = Arc::new(WalStore::new(outbox, &layout, rows, WalOptions::default()).unwrap());
+    let mut options = WalOptions::default();
+    options.prefix = Some("sendoff".to_owned());
+    let store = Arc::new(WalStore::new(outbox, &layout, rows, options).unwrap());
     assert_eq!(ids(&drain(&store).await), ["unread", "emitted"]);
     assert_eq!(store.requeue(&Which::All).await.unwrap().messages, 1);
     assert_eq!(ids(&drain(&store).await), ["quarantined", "held", "behind-held"]);

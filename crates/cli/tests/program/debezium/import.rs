@@ -56,38 +56,41 @@ fn only_inserts_are_published_and_doctor_names_who_else_could_publish() {
     let imported = folder.feed(&IMPORT, CONNECTOR.as_bytes()).ok().out;
     let variables = [("SENDOFF_STORE", &*postgres.url()), ("SENDOFF_TO", "file:out.jsonl")];
     let run = |arguments: &[&str]| folder.run_with(arguments, &variables);
-    let deliveries_after_a_message = || {
-        sql(
-            r#"SET ROLE reports; SELECT pg_logical_emit_message(true, 'sendoff', '{"topic": "t"}')"#,
-        );
-        run(&["relay", "--once"]).ok();
-        folder.deliveries("out.jsonl").len()
+    let send_a_message = || {
+        sql(r#"SET ROLE reports;
+               SELECT pg_logical_emit_message(true, 'sendoff', '{"topic": "t", "key": "ada"}')"#);
     };
-    let publishers = |grade: &str, words: &str| {
+    let publishers = |words: &str| {
         let doctor = run(&["doctor", "--json"]).json();
         let mut findings = doctor["findings"].as_array().unwrap().iter();
         let finding = findings.find(|finding| finding["check"] == "wal-publishers").unwrap();
-        assert_eq!(finding["grade"], grade, "{finding}");
+        assert_eq!(finding["grade"], "ok", "{finding}");
         assert!(finding["found"].as_str().unwrap().ends_with(words), "{finding}");
-        finding["next"].as_str().unwrap_or_default().to_owned()
     };
 
     folder.write("sendoff.toml", &imported);
     run(&["wal", "init"]).ok();
     sql("INSERT INTO outboxevent VALUES (1, 'Order', 'ada', 'Placed', '{}')");
-    assert_eq!(deliveries_after_a_message(), 1);
-    publishers("ok", "outboxevent can publish");
+    send_a_message();
+    run(&["relay", "--once"]).ok();
+    assert_eq!(folder.deliveries("out.jsonl").len(), 1);
+    publishers("outboxevent can publish");
+
+    // By default the message is kept, and does not hold back the key that it names.
+    folder.write("sendoff.toml", imported.replace("prefix = \"none\"", ""));
+    send_a_message();
+    sql("INSERT INTO outboxevent VALUES (2, 'Order', 'ada', 'Placed', '{}')");
+    for _ in 0..2 {
+        assert_eq!(run(&["relay", "--once"]).code, 3);
+        assert_eq!(folder.deliveries("out.jsonl").len(), 2);
+        run(&["quarantine", "requeue", "--all"]).ok();
+    }
+    publishers("outboxevent can publish");
 
     folder.write("sendoff.toml", imported.replace("prefix = \"none\"", "prefix = \"sendoff\""));
-    publishers("ok", "outboxevent: reports");
-
-    // As 0.1.1 imported it.
-    folder.write("sendoff.toml", imported.replace("prefix = \"none\"", ""));
-    run(&["wal", "init"]).ok();
-    assert_eq!(deliveries_after_a_message(), 2);
-    let next = publishers("warning", "outboxevent: reports");
-    sql(&next[next.find("REVOKE").unwrap()..]);
-    publishers("ok", "with the prefix sendoff");
+    publishers("outboxevent: reports");
+    run(&["relay", "--once"]).ok();
+    assert_eq!(folder.deliveries("out.jsonl")[2]["topic"], "t");
 }
 
 #[test]

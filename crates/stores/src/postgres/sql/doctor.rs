@@ -161,7 +161,7 @@ pub(in crate::postgres) const EXAMINE_RELAYS: &str = "SELECT ARRAY( \
             SELECT DISTINCT r.version FROM sendoff.relay r WHERE r.lease_until > now()), \
         (SELECT count(*) FROM (SELECT 1 FROM sendoff.kept_rest LIMIT $1::bigint) AS k)";
 
-/// Who may emit logical messages: whether PUBLIC may, and through which functions; then how many
+/// Who may emit logical messages: whether PUBLIC may; then how many
 /// other logins may without INSERT on the table $1, and the first ten.
 pub(in crate::postgres) const EXAMINE_PUBLISHERS: &str = "WITH emit AS ( \
         SELECT p.oid FROM pg_catalog.pg_proc p \
@@ -174,7 +174,6 @@ pub(in crate::postgres) const EXAMINE_PUBLISHERS: &str = "WITH emit AS ( \
            AND NOT has_any_column_privilege(r.oid, $1::bigint::oid, 'INSERT') \
      ) \
      SELECT bool_or(has_function_privilege('public', e.oid, 'EXECUTE')), \
-            string_agg(e.oid::regprocedure::text, ', ' ORDER BY e.oid), \
             (SELECT count(*) FROM other), ARRAY(SELECT name FROM other ORDER BY name LIMIT 10) \
        FROM emit e HAVING count(*) > 0";
 

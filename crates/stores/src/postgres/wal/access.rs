@@ -32,8 +32,8 @@ impl Source {
         let table_id: Option<i64> = facts.get("table_id");
         let rows = self.outbox.read(OPERATION, sql::EXAMINE_PUBLISHERS, &[&table_id]).await?;
         let Some(row) = rows.first() else { return Ok(None) };
-        let (is_public, functions): (bool, &str) = (row.get(0), row.get(1));
-        let (others, first): (i64, Vec<&str>) = (row.get(2), row.get(3));
+        let is_public: bool = row.get(0);
+        let (others, first): (i64, Vec<&str>) = (row.get(1), row.get(2));
         let who = if is_public { "every login" } else { "roles granted pg_logical_emit_message" };
         let mut found = format!(
             "{who} can publish to any topic, by a logical message with the prefix {prefix}"
@@ -42,15 +42,6 @@ impl Source {
             let more = if usize::try_from(others) == Ok(first.len()) { "" } else { ", ..." };
             found += &format!("; without INSERT on {table}: {}{more}", first.join(", "));
         }
-        if !is_public || others == 0 {
-            return Ok(Some(Finding::ok(CHECK, found)));
-        }
-        let mut next = "set wal.prefix = \"none\" to publish only inserts".to_owned();
-        if facts.get("is_superuser") {
-            next += &format!(
-                ", or run as a superuser: REVOKE EXECUTE ON FUNCTION {functions} FROM PUBLIC"
-            );
-        }
-        Ok(Some(Finding::warning(CHECK, found, next)))
+        Ok(Some(Finding::ok(CHECK, found)))
     }
 }

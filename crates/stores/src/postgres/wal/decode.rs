@@ -9,7 +9,7 @@ use sendoff_core::{Error, ErrorKind, Result};
 use tokio_postgres::Row;
 
 use super::connection::Changes;
-use super::logical::{Envelope, SOURCE};
+use super::logical::{Envelope, SOURCE, UNTRUSTED_SOURCE, USUAL_PREFIX};
 use super::pgoutput::{Event, parse};
 use super::project::Projection;
 use super::queue::{Change, Position};
@@ -109,9 +109,16 @@ impl<'a> Decoder<'a> {
                 );
             }
             Event::Message { transactional: true, prefix, content } => {
-                return self.count(
-                    (Some(prefix) == wanted).then(|| logical(content, || self.default_id())),
-                );
+                let is_untrusted = wanted.is_none()
+                    && prefix == USUAL_PREFIX.as_bytes()
+                    && !self.source.options.ignores_messages;
+
+                return self.count(match is_untrusted {
+                    true => Some(untrusted(content, self.default_id())),
+                    false => {
+                        (Some(prefix) == wanted).then(|| logical(content, || self.default_id()))
+                    }
+                });
             }
             Event::Message { prefix, .. } if Some(prefix) == wanted && !self.warned => {
                 self.warned = true;
@@ -144,7 +151,21 @@ pub(super) fn lacks_publication(error: &Error) -> bool {
     error.to_string().contains("(SQLSTATE 42704)")
 }
 
-fn logical(content: &[u8], default_id: impl Fn() -> String) -> Payload {
+/// Keeps a message that any login may have written. It gets no key, so that it cannot hold one back.
+fn untrusted(content: &[u8], default_id: String) -> Payload {
+    const REASON: &str = "any login can write a logical message: to publish it, set wal.prefix to \
+                          `sendoff` and requeue it; to ignore such messages, set it to `none`";
+
+    let envelope = Envelope::parse(content);
+    let field = |name| Some(envelope.as_ref()?.text(name).ok()??.into_owned());
+    let id = (field("id"), default_id);
+    let raw = Bytes::copy_from_slice(content);
+
+    let kept = Undecodable::new(REASON.to_owned(), UNTRUSTED_SOURCE, id, None, raw);
+    Payload::Undecodable(Box::new(kept))
+}
+
+pub(super) fn logical(content: &[u8], default_id: impl Fn() -> String) -> Payload {
     let envelope = Envelope::parse(content);
     let message = match &envelope {
         Some(envelope) => envelope.message(&default_id),

@@ -12,8 +12,12 @@ pub struct WalOptions {
     pub publication: String,
     /// The lag at which waiting messages move to the outbox, so that the slot advances. Default 1 GiB.
     pub spill_bytes: u64,
-    /// The prefix of the `pg_logical_emit_message` calls to publish, if any. Default `sendoff`.
+    /// The prefix of the `pg_logical_emit_message` calls to publish, if any. Every login may make
+    /// such calls, unless that is revoked. Default none.
     pub prefix: Option<String>,
+    /// Whether messages with the prefix `sendoff` are ignored while `prefix` is `None`. By default
+    /// they are quarantined, and can be requeued once it is set.
+    pub ignores_messages: bool,
     /// Regular expressions for `schema.table`, which ignore case. If there are any, the tables that
     /// match and have the layout's topic and body columns are read instead of the layout's table.
     pub tables: Vec<String>,
@@ -28,7 +32,8 @@ impl Default for WalOptions {
             slot: name(),
             publication: name(),
             spill_bytes: 1 << 30,
-            prefix: Some(name()),
+            prefix: None,
+            ignores_messages: false,
             tables: Vec::new(),
             skips_children: false,
         }

@@ -1,4 +1,4 @@
-//! Decodes stored rows again, so that a requeue delivers them once the layout is corrected.
+//! Decodes stored rows again, so that a requeue delivers them once the layout or the prefix is corrected.
 //!
 //! The stored row is left as it is: the relay's role may not change a message.
 
@@ -8,6 +8,8 @@ use sendoff_core::Result;
 use sendoff_core::store::{Content, Row};
 
 use super::connection::OPERATION;
+use super::decode::logical;
+use super::logical::{UNTRUSTED_SOURCE, USUAL_PREFIX};
 use super::project::Column;
 use super::source::Source;
 use super::spill::Payload;
@@ -25,7 +27,20 @@ impl Source {
             return Ok(());
         };
         let seqs: Vec<i64> = rows.keys().copied().collect();
-        let (name, header) = (external.layout.name(), UNDECODABLE);
+        let header = UNDECODABLE;
+
+        if self.options.prefix.as_deref() == Some(USUAL_PREFIX) {
+            let source = UNTRUSTED_SOURCE;
+            let untrusted =
+                self.writes.read(OPERATION, sql::UNDECODED, &[&seqs, &source, &header]).await?;
+            for stored in untrusted {
+                if let Some(row) = rows.remove(&stored.get::<_, i64>(0)) {
+                    row.content = logical(stored.get(2), || stored.get(1)).content();
+                }
+            }
+        }
+
+        let name = external.layout.name();
         let stored = self.writes.read(OPERATION, sql::UNDECODED, &[&seqs, &name, &header]).await?;
         if stored.is_empty() {
             return Ok(());

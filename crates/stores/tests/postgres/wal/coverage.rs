@@ -1,8 +1,8 @@
 //! Rows that could miss the slot, or be passed over in it, when the table or publication changes.
 
 use sendoff_core::store::doctor::Limits;
-use sendoff_core::store::{Doctor, Grade, OutboxAdmin};
-use sendoff_stores::postgres::{WalDrop, WalInit};
+use sendoff_core::store::{Doctor, OutboxAdmin};
+use sendoff_stores::postgres::WalInit;
 
 use super::{Shop, TABLE, config, failures, insert};
 

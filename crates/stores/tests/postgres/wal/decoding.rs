@@ -62,7 +62,8 @@ async fn toasted_payloads_partitions_and_changed_columns_are_read() {
 
 #[tokio::test]
 async fn transactional_logical_messages_are_published_among_the_rows() {
-    let shop = Shop::ready().await;
+    let mut shop = Shop::ready().await;
+    shop.options.prefix = Some("sendoff".to_owned());
     shop.sql(&insert("a1")).await;
     shop.sql(
         r#"BEGIN; SELECT pg_logical_emit_message(true, 'sendoff', '{"topic":"undone"}'); ROLLBACK;
@@ -83,7 +84,8 @@ async fn transactional_logical_messages_are_published_among_the_rows() {
 
 #[tokio::test]
 async fn an_undecodable_change_is_quarantined_with_its_data_and_holds_only_its_key() {
-    let shop = Shop::ready().await;
+    let mut shop = Shop::ready().await;
+    shop.options.prefix = Some("sendoff".to_owned());
     shop.sql(
         r#"INSERT INTO outboxevent VALUES ('a1', 'a', NULL, NULL, 'kept'), (NULL, repeat('k', 2000), 't', NULL, 'kept');
         SELECT pg_logical_emit_message(true, 'sendoff', 'kept'),
