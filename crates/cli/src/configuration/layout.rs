@@ -77,6 +77,9 @@ impl Configuration {
         if self.set(&settings::SOURCE).is_none() {
             layout = layout.with_default_source();
         }
+        if self.text(&settings::LAYOUT_ORDER) == Some("none") {
+            layout = layout.without_order();
+        }
 
         Ok(layout)
     }

@@ -325,9 +325,8 @@ async fn doctor_warns_of_missing_guarantees(db: Database) {
     db.execute(debezium(&db)).await;
     let table = db.mapped(Mapping::debezium());
     let findings = table.examine().await;
-    for check in ["order", "quarantine"] {
-        assert_eq!(grade(&findings, check).0, Grade::Warning, "{findings:?}");
-    }
+    assert_eq!(grade(&findings, "order").0, Grade::Failure, "{findings:?}");
+    assert_eq!(grade(&findings, "quarantine").0, Grade::Warning, "{findings:?}");
     for check in ["table", "statements", "pending"] {
         assert_eq!(grade(&findings, check).0, Grade::Ok, "{findings:?}");
     }

@@ -14,6 +14,7 @@ use super::names::printable;
 use super::operand::Operand;
 use super::plan;
 use super::preview::preview;
+use super::refusal::is_zone_unknown;
 use super::sql::Reading;
 use super::state::Status;
 use super::table::{Driver, Plan, VERIFYING, is_transient};
@@ -47,7 +48,9 @@ pub(crate) async fn examine(
     findings.extend(plan.refusals.iter().cloned());
 
     let rows = Rows { driver, terms };
-    findings.push(rows.order().await?);
+    if plan.refusals.iter().all(|refusal| refusal.check != "order") {
+        findings.push(rows.order().await?);
+    }
     // A mark in any other kind of table might not be rolled back.
     let is_view = description.storage == "view" && terms.syntax.dialect == Dialect::Postgres;
     if is_view || ["table", "unlogged"].contains(&description.storage.as_str()) {
@@ -88,11 +91,7 @@ impl Rows<'_> {
         const CHECK: &str = "order";
         let terms = self.terms;
         let Some(last) = terms.order.last() else {
-            return Ok(Finding::warning(
-                CHECK,
-                "no order column: order is not guaranteed",
-                "if order matters, set `order` in [layout] to an increasing number or timestamp column",
-            ));
+            return Ok(Finding::ok(CHECK, "no order column: order is not guaranteed"));
         };
         if terms.layout.sharing == Sharing::Rows {
             return Ok(Finding::ok(CHECK, "relays share the rows: order is not guaranteed"));
@@ -288,20 +287,18 @@ impl Rows<'_> {
         }))
     }
 
+    /// Warns of the zone in which times are written. An unknown zone of due times stops the relay.
     async fn time_zone(&self) -> Result<Option<Finding>> {
-        let terms = self.terms;
-        let due = terms.due.iter().filter_map(|due| due.column.clone());
-        let local = due.chain(terms.stamped()).find(|column| column.kind == ValueKind::LocalTime);
-        let is_given = terms.times.zone.is_some() || self.driver.has_time_zone();
-        let Some(column) = local.filter(|_| !is_given) else { return Ok(None) };
-        let rows = self.ask(terms.zone_offset()).await?;
-        let minutes = rows.first().and_then(|row| row.integer("c0").ok()?).unwrap_or(0);
-        Ok((minutes != 0).then(|| {
+        let mut stamped = self.terms.stamped().into_iter();
+        let Some(column) = stamped.find(|column| column.kind == ValueKind::LocalTime) else {
+            return Ok(None);
+        };
+
+        Ok(is_zone_unknown(self.driver, self.terms).await?.then(|| {
             Finding::warning(
                 "time-zone",
                 format!(
-                    "{} has no time zone, and is taken to be in the server's, {minutes} minutes \
-                     from UTC",
+                    "{} has no time zone, and is written in the server's, not in UTC",
                     column.name
                 ),
                 "set `time_zone` to the zone that the application writes; most ORMs use UTC",

@@ -26,6 +26,8 @@ pub struct Layout {
     pub(crate) rules: Box<Rules>,
     pub(crate) sharing: Sharing,
     deletes_confirmed: bool,
+    /// Whether it is accepted that the messages of a key have no order.
+    pub(crate) is_unordered: bool,
     /// Whether rows without a source get the layout's name, which other tables have too.
     pub(crate) is_source_default: bool,
 }
@@ -79,6 +81,7 @@ impl Layout {
             rules,
             sharing: Sharing::Alone,
             deletes_confirmed: false,
+            is_unordered: false,
             is_source_default: false,
         }
     }
@@ -87,6 +90,14 @@ impl Layout {
     #[must_use]
     pub fn with_sharing(mut self, sharing: Sharing) -> Self {
         self.sharing = sharing;
+        self
+    }
+
+    /// Accepts that the messages of a key are published in any order. A table with a key needs this,
+    /// or an order column.
+    #[must_use]
+    pub fn without_order(mut self) -> Self {
+        self.is_unordered = true;
         self
     }
 
@@ -276,7 +287,7 @@ pub struct Mapping {
     /// The table's name, as `schema.table` if it is not on the search path.
     pub table: String,
     /// The column that orders rows: an increasing number or timestamp, or several separated by
-    /// commas. Without one, order is not guaranteed.
+    /// commas. A table with a key needs one, or [`Layout::without_order`].
     pub order: Option<String>,
     /// The message's id: a unique number, text or UUID. It also identifies the row, unless only
     /// another key of the table has an index.

@@ -6,7 +6,7 @@ use sendoff_core::store::{Finding, Grade, Stall, StallCause};
 use sendoff_core::{Error, Result};
 
 use super::catalog::ValueKind;
-use super::layout::{Layout, is_uuid};
+use super::layout::{Layout, Sharing, is_uuid};
 use super::named_sql::Dialect;
 use super::table::{Driver, Plan, VERIFYING, is_transient};
 use super::terms::Terms;
@@ -17,7 +17,10 @@ const RELAYING: &str = "relaying an external table";
 pub(crate) fn of_definition(terms: &Terms) -> Vec<Finding> {
     let unconfirmed = terms.layout.deletion().filter(|finding| finding.grade == Grade::Failure);
 
-    [numbered_without_source(terms), unconfirmed, reused_ids(terms)].into_iter().flatten().collect()
+    [numbered_without_source(terms), unconfirmed, reused_ids(terms), missing_order(terms)]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 /// The reasons that only a query shows.
@@ -26,6 +29,20 @@ pub(crate) async fn of_queries(driver: &dyn Driver, terms: &Terms) -> Result<Vec
 
     if has_rows_without_source(driver, terms).await? {
         refusals.push(missing_source(&terms.layout));
+    }
+
+    let mut due = terms.due.iter().filter_map(|due| due.column.as_ref());
+    let local = due.find(|column| column.kind == ValueKind::LocalTime);
+    if let Some(column) = local
+        && is_zone_unknown(driver, terms).await?
+    {
+        let found = format!(
+            "{} has no time zone and the server's is not UTC, so rows could be published hours \
+             early or late",
+            column.name
+        );
+        let next = "set `time_zone` in [layout] to the zone that the application writes; most ORMs use UTC";
+        refusals.push(Finding::failure("time-zone", found, next));
     }
 
     Ok(refusals)
@@ -114,6 +131,39 @@ fn reused_ids(terms: &Terms) -> Option<Finding> {
     );
 
     Some(Finding::failure("id", found, next))
+}
+
+fn missing_order(terms: &Terms) -> Option<Finding> {
+    let Terms { layout, mapping, description, .. } = terms;
+    let is_accepted = layout.is_unordered || layout.sharing == Sharing::Rows;
+    if is_accepted || mapping.key.is_none() || mapping.order.is_some() {
+        return None;
+    }
+
+    let serial = description.columns.iter().find(|column| column.is_serial);
+    let counter = match (serial, terms.syntax.dialect) {
+        (Some(serial), _) => serial.name.as_str(),
+        (None, Dialect::Sqlite) => "rowid",
+        (None, _) => "an increasing number or time",
+    };
+    let found = format!(
+        "{} has a key but no order column, so the messages of a key could be published in any order",
+        layout.table()
+    );
+    let next =
+        format!("set `order` in [layout] to {counter}, or accept that with `order = \"none\"`");
+
+    Some(Finding::failure("order", found, next))
+}
+
+/// Whether times without a zone could be in UTC or in another zone, the server's.
+pub(crate) async fn is_zone_unknown(driver: &dyn Driver, terms: &Terms) -> Result<bool> {
+    if terms.times.zone.is_some() || driver.has_time_zone() {
+        return Ok(false);
+    }
+
+    let rows = driver.ask(VERIFYING, &terms.is_session_in_utc(), Vec::new()).await?;
+    Ok(rows.first().is_none_or(|row| row.integer("c0") != Ok(Some(1))))
 }
 
 /// Joins the causes, and the remedies.

@@ -18,8 +18,8 @@ pub(crate) struct Syntax {
     pub(crate) cut: fn(&str, (&str, &str)) -> String,
     /// Milliseconds since `t.created_at`, given whether that column has a time zone.
     pub(crate) age: fn(bool) -> String,
-    /// The minutes by which the session's time zone differs from UTC.
-    pub(crate) zone_offset: &'static str,
+    /// 1 if the session's time zone is UTC in both winter and summer, and otherwise 0.
+    pub(crate) is_utc: &'static str,
     /// Matches any element of the array `:seq`, if the database has arrays.
     pub(crate) any_seq: Option<&'static str>,
     /// A subquery for the strings in a parameter that holds a JSON array.

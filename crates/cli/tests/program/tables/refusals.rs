@@ -117,3 +117,29 @@ fn rows_are_not_deleted_if_their_ids_can_return() {
     database.configure(SOURCE, "delete_published = true");
     assert_eq!(database.relayed("id"), ["1"]);
 }
+
+#[test]
+fn a_key_needs_an_order_column_unless_that_is_waived() {
+    for kind in KINDS {
+        let database = events(kind, "id int PRIMARY KEY", "1");
+        database.configure(SOURCE, &format!("{MARK}\nkey = 'body'"));
+        database.refuses("order = \"none\"");
+
+        database.configure(SOURCE, &format!("{MARK}\nkey = 'body'\norder = 'none'"));
+        assert_eq!(database.relayed("id"), ["1"]);
+    }
+}
+
+#[test]
+fn a_due_time_without_a_zone_needs_one_unless_the_server_is_in_utc() {
+    let database = events("postgres", "id int PRIMARY KEY, due timestamp", "1");
+    // London is in UTC for half of the year.
+    database.execute(
+        "DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET timezone = %L', current_database(), 'Europe/London'); END $$",
+    );
+    database.configure(SOURCE, &format!("{MARK}\ndue_at = 'due'"));
+    database.refuses("set `time_zone`");
+
+    database.configure(SOURCE, &format!("{MARK}\ndue_at = 'due'\ntime_zone = 'UTC'"));
+    assert_eq!(database.relayed("id"), ["1"]);
+}

@@ -39,8 +39,8 @@ impl Terms {
         )
     }
 
-    /// Returns the minutes, as `c0`, by which the session's time zone differs from UTC.
-    pub(crate) fn zone_offset(&self) -> String {
-        format!("SELECT {} AS c0", self.syntax.zone_offset)
+    /// Returns 1, as `c0`, if the session's time zone is UTC.
+    pub(crate) fn is_session_in_utc(&self) -> String {
+        format!("SELECT {} AS c0", self.syntax.is_utc)
     }
 }

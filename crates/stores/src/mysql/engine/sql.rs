@@ -26,7 +26,7 @@ pub(super) static SYNTAX: Syntax = Syntax {
         )
     },
     age: |_| "TIMESTAMPDIFF(MICROSECOND, t.created_at, NOW(6)) DIV 1000".to_owned(),
-    zone_offset: "TIMESTAMPDIFF(MINUTE, UTC_TIMESTAMP(), NOW())",
+    is_utc: "(UNIX_TIMESTAMP('2030-01-01') = 1893456000 AND UNIX_TIMESTAMP('2030-07-01') = 1909094400)",
     // A DELETE with a long IN list may scan the table, and so wait for uncommitted inserts.
     any_seq: None,
     elements: |list| {

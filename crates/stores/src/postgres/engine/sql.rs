@@ -46,7 +46,8 @@ pub(in crate::postgres) static SYNTAX: Syntax = Syntax {
         let now = if has_zone { "statement_timestamp()" } else { "localtimestamp" };
         format!("(extract(epoch FROM {now} - t.created_at) * 1000)::bigint")
     },
-    zone_offset: "(extract(timezone FROM now()) / 60)::integer",
+    is_utc: "(extract(timezone FROM timestamptz '2030-01-01') = 0 \
+              AND extract(timezone FROM timestamptz '2030-07-01') = 0)::integer",
     any_seq: Some("ANY (:seq)"),
     elements: |list| format!("SELECT json_array_elements_text({list}::json)"),
     claim,

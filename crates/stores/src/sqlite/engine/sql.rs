@@ -14,7 +14,7 @@ pub(super) static SYNTAX: Syntax = Syntax {
     cast: |value, name| format!("CAST({} AS {name})", typed(value, name)),
     delete: "DELETE",
     age: |_| "CAST((julianday('now') - julianday(t.created_at)) * 86400000 AS INTEGER)".to_owned(),
-    zone_offset: "0",
+    is_utc: "1",
     any_seq: None,
     elements: |list| format!("SELECT value FROM json_each({list})"),
     claim: |Claim { columns, from, .. }| format!("SELECT {columns} {from} LIMIT :rows_max"),

@@ -6,7 +6,9 @@ use sendoff_core::store::{
     ClaimRequest, ClaimResult, ClaimStore, Doctor, Excluded, Grade, MessageRows,
 };
 use sendoff_stores::mysql::{MySqlEngine, MySqlOptions};
-use sendoff_stores::{Layout, Mapping, Sharing, TableAdmin, TableId, TableQuery};
+use sendoff_stores::{
+    ExternalTable, Layout, Mapping, Rules, Sharing, TableAdmin, TableId, TableQuery,
+};
 
 use super::{Database, drain, ids, letters, mark, request};
 
@@ -190,6 +192,24 @@ async fn times_are_in_the_zone_of_the_tables_other_users() {
     );
     let age_ms = engine.count().await.unwrap().oldest_due_ms.unwrap();
     assert_eq!(age_ms / 3_600_000, 1, "{age_ms}");
+
+    // Nothing says whether an application writes its due times in that zone or in UTC.
+    database.sql("CREATE TABLE jobs (id INT PRIMARY KEY, body TEXT, due DATETIME)");
+    let mapping = Mapping {
+        table: "jobs".to_owned(),
+        id: "id".to_owned(),
+        topic_prefix: "jobs".to_owned(),
+        body: "body".to_owned(),
+        ..Mapping::default()
+    };
+    let mut rules = Rules::default();
+    rules.due_at = Some("due".to_owned());
+    let layout = Layout::mapped_with("custom", mapping, rules).unwrap().with_deletes_confirmed();
+    let rows = MessageRows::of_source("shop");
+    let engine = MySqlEngine::of_layout(&database.0, &Default::default(), &layout, rows).unwrap();
+
+    let error = engine.check_relaying().await.unwrap_err();
+    assert!(error.to_string().contains("due has no time zone"), "{error}");
 }
 
 #[tokio::test]

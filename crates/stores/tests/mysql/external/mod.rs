@@ -50,7 +50,8 @@ impl Database {
         let layout = Layout::mapped("custom", mapping)
             .unwrap()
             .with_sharing(sharing)
-            .with_deletes_confirmed();
+            .with_deletes_confirmed()
+            .without_order();
         let rows = MessageRows::of_source("shop");
         Arc::new(MySqlEngine::of_layout(&self.0, &MySqlOptions::default(), &layout, rows).unwrap())
     }

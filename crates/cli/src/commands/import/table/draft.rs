@@ -128,7 +128,10 @@ impl<'a> Draft<'a> {
         let proposal =
             Proposal { is_filter_given: given.contains_key("filter"), ..Proposal::default() };
         let mut draft = Self { survey, proposal, given, used: BTreeSet::new() };
-        for (key, value) in given.iter().filter(|(_, value)| *value != "none") {
+
+        // `none` removes a guess. For the order it must stay in the file, where it accepts the risk.
+        for (key, value) in given.iter().filter(|(key, value)| *value != "none" || *key == "order")
+        {
             let named = draft.given_column(key).filter(|_| key != "topic_prefix");
             draft.used.extend(named.map(|column| column.name.as_str()));
             let (key, value, why) = (key.clone(), value.clone(), "Given with --set.".to_owned());
