@@ -198,6 +198,7 @@ async fn table_counts(table: &Table) -> Result<(Counts, String, Conditions)> {
         "layout": table.layout.name(),
         "pending": pending,
         "due": stats.due,
+        "held": stats.held,
         "quarantined": quarantined,
         "hidden": hidden,
         "failing": failing,
@@ -211,6 +212,9 @@ async fn table_counts(table: &Table) -> Result<(Counts, String, Conditions)> {
         text.push_str(&format!("  delayed by {}", shown(&hidden.delayed_by.join(", "))));
     }
     text.push_str(&format!("\nquarantined  {}\n", text::quarantined(quarantined)));
+    if stats.held > 0 {
+        text.push_str(&format!("held         {}  behind quarantined rows\n", grouped(stats.held)));
+    }
     text.push_str(&text::hidden(&hidden));
     if let Some((row, why)) = &undecodable {
         text.push_str(&format!("undecodable  row {}, which is next: {}\n", shown(row), shown(why)));

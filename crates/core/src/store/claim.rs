@@ -77,6 +77,12 @@ pub trait ClaimStore: fmt::Debug + Send + Sync + 'static {
         true
     }
 
+    /// Whether a quarantined row holds back the later rows of its key. Claims then leave those out,
+    /// and [`ClaimStore::count`] reports them as held.
+    fn holds_keys(&self) -> bool {
+        false
+    }
+
     /// Whether any pause is active, so that some due rows may not be claimable.
     ///
     /// # Errors
@@ -298,7 +304,8 @@ pub enum ClaimResult {
         /// Whether this counts as an attempt.
         counts: bool,
     },
-    /// Quarantined: it is not claimed again. It holds nothing back, even for a lane relay.
+    /// Quarantined: it is not claimed again. Unless the store
+    /// [holds keys](ClaimStore::holds_keys), it holds nothing back, even for a lane relay.
     Quarantined {
         /// Why.
         reason: QuarantineReason,

@@ -149,7 +149,7 @@ async fn a_table_with_a_status_is_left_as_its_programs_expect(db: Database) {
                 CASE WHEN failed_at IS NULL THEN 0 ELSE 1 END FROM letters ORDER BY no";
     assert_eq!(
         db.read(rows).await,
-        "1|SENT|0|-|1|0\n2|SENT|1|not now|1|1\n3|DEAD|1|permanent: never|0|1"
+        "1|SENT|0|-|1|0\n2|SENT|1|not now|1|1\n3|DEAD|1|permanent: never [holds its key]|0|1"
     );
     let message = target.deliveries()[0].message.clone();
     assert_eq!((message.id(), message.source(), message.key()), ("1", "post", Some("ada")));
@@ -177,7 +177,8 @@ async fn a_row_with_invalid_headers_is_quarantined_and_others_are_published(db: 
     for about in ["first", "broken", "last"] {
         letter(&db, about).await;
     }
-    db.execute("UPDATE letters SET extra = 'stamp=blue' WHERE about = 'broken'").await;
+    db.execute("UPDATE letters SET extra = 'stamp=blue', to_whom = 'bob' WHERE about = 'broken'")
+        .await;
     let table = db.mapped(Mapping { event_type: some("about"), ..letters() });
     let target = MemoryPublisher::new();
     assert_eq!(drain(&table, &target, 10).await, OnceEnd::Quarantined);

@@ -19,9 +19,11 @@ async fn published_rows_are_marked_even_if_marking_a_failure_fails(db: Database)
     let create = letters_table(&db, "letters");
     let create = create.replace("DEFAULT 'NEW'", "DEFAULT 'NEW' CHECK (state <> 'DEAD')");
     db.execute(&create).await;
-    for about in ["first", "broken", "last"] {
+    for about in ["first", "broken", "last", "held"] {
         letter(&db, about).await;
     }
+    db.execute("UPDATE letters SET to_whom = 'bob' WHERE about = 'last'").await;
+
     let target = MemoryPublisher::new();
     let on = On::Topic("broken".to_owned());
     target.always(on, Act::Refuse(PublishError::permanent("never")));
@@ -31,7 +33,7 @@ async fn published_rows_are_marked_even_if_marking_a_failure_fails(db: Database)
     until("all that can go has left", || async { target.ids() == ["1", "3"] }).await;
     until("it is reported", || async { !relay.reports("store").is_empty() }).await;
     relay.stop().await;
-    assert_eq!(db.read("SELECT state FROM letters ORDER BY no").await, "SENT\nNEW\nSENT");
+    assert_eq!(db.read("SELECT state FROM letters ORDER BY no").await, "SENT\nNEW\nSENT\nNEW");
     assert_eq!(target.ids(), ["1", "3"], "nothing leaves twice");
 }
 

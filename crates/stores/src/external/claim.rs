@@ -13,6 +13,7 @@ use super::engine::Statements;
 use super::named_sql::{NamedSql, Params};
 use super::names::printable;
 use super::sql::FAULT;
+use super::state::HOLD_MARK;
 use super::table::RowKeys;
 
 pub(crate) const CLAIMING: &str = "claiming messages";
@@ -108,7 +109,7 @@ impl Batch {
             };
             let key = match &content {
                 Content::Message(message) => message.key().map(Arc::from),
-                _ => None,
+                _ => row.text("key").ok().flatten().filter(|key| !key.is_empty()).map(Arc::from),
             };
             claimed.push(ClaimedRow { seq, key, attempts, age: None, content });
             names.entry(seq).or_insert((name, row_name(&row)));
@@ -145,6 +146,11 @@ impl Batch {
                     }
                     params
                         .extend(["reason", "error"].map(|name| (name, Cell::Text(reason.clone()))));
+
+                    let has_key =
+                        self.rows.iter().any(|row| row.seq == mark.seq && row.key.is_some());
+                    let hold = if has_key { HOLD_MARK } else { "" };
+                    params.push(("hold", Cell::Text(hold.to_owned())));
                     ("quarantined", statements.quarantine.as_ref())
                 }
             };

@@ -20,5 +20,7 @@ pub(crate) async fn count(driver: &dyn Driver) -> Result<Stats> {
     let due = plan.terms.as_ref().and(number("due")).unwrap_or(pending);
     let (quarantined, oldest_due_ms) =
         (number("quarantined").unwrap_or(0), number("oldest_due_ms"));
-    Ok(Stats { pending, due, quarantined, oldest_due_ms, ..Stats::default() })
+    let held = plan.terms.as_ref().and(number("held")).unwrap_or(0);
+
+    Ok(Stats { pending, due, held, quarantined, oldest_due_ms, ..Stats::default() })
 }

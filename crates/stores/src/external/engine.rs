@@ -121,8 +121,9 @@ const PUBLISHED: Signature =
     Signature { field: "mark_published", required: &["seq"], optional: &[] };
 const QUARANTINE: Signature =
     Signature { field: "quarantine", required: &["seq", "reason"], optional: &[] };
-/// A layout's settings call the reason `error`, as for any failure.
-const LAYOUT_QUARANTINE: Signature = Signature { required: &["seq", "error"], ..QUARANTINE };
+/// A layout's settings call the reason `error`, as for any failure. `hold` is appended to it.
+const LAYOUT_QUARANTINE: Signature =
+    Signature { required: &["seq", "error"], optional: &["hold"], ..QUARANTINE };
 const FAILED: Signature =
     Signature { field: "mark_failed", required: &["seq", "error"], optional: &[] };
 const COUNT: Signature = Signature { field: "count", required: &[], optional: &[] };

@@ -35,6 +35,7 @@ pub(crate) async fn examine(
         findings.extend(storage(layout, &terms.description));
         findings.extend([quarantine(&terms), index(&terms)]);
         findings.extend(key_index(&terms));
+        findings.extend(quarantine_index(&terms));
         described = Some(terms.description);
     }
     if let Err(error) = verify.await {
@@ -154,6 +155,38 @@ fn index(terms: &Terms) -> Finding {
     }
     let found = format!("no index begins with {}: each claim reads the table", order.shown());
     Finding::warning("index", found, "create an index on it, over the pending rows")
+}
+
+/// Each claim reads the keys of the quarantined rows, which an index of the pending rows may omit.
+fn quarantine_index(terms: &Terms) -> Option<Finding> {
+    let Terms { mapping, description, layout, state, .. } = terms;
+    state.holding.as_ref()?;
+
+    let marks = [
+        &mapping.status,
+        &mapping.published_at,
+        &mapping.quarantined_at,
+        &mapping.quarantine_reason,
+    ];
+    let mut marks = marks.into_iter().filter_map(|setting| terms.value(setting));
+    let mut firsts = description.indexes.iter().filter_map(|index| index.columns.first());
+    let keeps_status = state
+        .status
+        .as_ref()
+        .is_none_or(|status| status.words.failed.is_empty() || status.unfit.is_some());
+
+    let is_covered = layout.deletion().is_some()
+        || marks.any(|mark| is_indexed(terms, &mark))
+        || firsts.any(|first| layout.rules.tests(first))
+        || (keeps_status && description.indexes.iter().any(|index| index.is_partial));
+
+    (!is_covered).then(|| {
+        Finding::warning(
+            "quarantine-index",
+            "no index finds the quarantined rows, whose keys wait: each claim reads the table",
+            "create an index on the column that marks them; it may cover only those rows",
+        )
+    })
 }
 
 fn key_index(terms: &Terms) -> Option<Finding> {

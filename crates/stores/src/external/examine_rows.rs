@@ -151,7 +151,11 @@ impl Rows<'_> {
         let rows = self.ask(self.terms.peek("", Reading::Key, 1)).await?;
         let key = rows.first().and_then(|row| row.get("seq")).cloned().unwrap_or(Cell::Null);
         let query = self.driver.table().parse(VERIFYING, &self.terms.still_pending())?;
-        let params = vec![("seq", key), ("error", Cell::Text("a test by doctor".to_owned()))];
+        let params = vec![
+            ("seq", key),
+            ("error", Cell::Text("a test by doctor".to_owned())),
+            ("hold", Cell::Text(String::new())),
+        ];
         let statements = [Some(&plan.statements.published), plan.statements.quarantine.as_ref()];
         for (state, statement) in ["published", "quarantined"].into_iter().zip(statements) {
             let Some(statement) = statement.cloned() else { continue };

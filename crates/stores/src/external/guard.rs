@@ -1,5 +1,6 @@
 //! Claims a layout's rows so that one bad row neither stops the others nor is published repeatedly.
 
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +24,9 @@ use super::unmarked::{Published, fingerprint};
 
 /// How long a claim spends on the marks of earlier rows.
 const REMARK_FOR: Duration = Duration::from_millis(500);
+
+/// How many held rows a claim checks one by one, while the key's expression fails on a later row.
+const HELD_ROWS_PASSED_MAX: u32 = 100;
 
 pub(crate) async fn claim<'a>(
     driver: &'a dyn Driver,
@@ -93,12 +97,13 @@ struct Claimer<'a, 'b> {
 impl<'a> Claimer<'a, '_> {
     async fn next(&self, excluded: &Excluded) -> Result<Option<Locked<'a>>> {
         self.mark_earlier_rows().await?;
-        let (names, is_full, unmarked) = {
+        let (names, keys, is_full, unmarked) = {
             let mut unmarked = self.driver.table().unmarked();
-            (unmarked.names(), unmarked.is_full(), unmarked.error())
+            (unmarked.names(), unmarked.held_keys(), unmarked.is_full(), unmarked.error())
         };
         let mut all = excluded.clone();
         all.rows.extend(names);
+        all.keys.extend(keys);
         let locked = if is_full { None } else { self.lock_except(&all).await? };
         // The relay must see an empty claim to readmit the rows that it excluded itself.
         let may_fail = is_full || (excluded.rows.is_empty() && excluded.keys.is_empty());
@@ -113,19 +118,41 @@ impl<'a> Claimer<'a, '_> {
         for (name, list) in [("rows", &excluded.rows), ("keys", &excluded.keys)] {
             params.push((name, Cell::Text(serde_json::json!(list).to_string())));
         }
-        let error = match self.lock(&filter, Reading::Message, params.clone()).await {
+
+        // The plan's own statement, which an empty filter selects, leaves out held rows already.
+        let unheld = self.terms.unheld(Reading::Message);
+        let whole = if filter.is_empty() { String::new() } else { format!("{filter}{unheld}") };
+        let error = match self.lock(&whole, Reading::Message, params.clone()).await {
             Err(error) if !is_transient(&error) => error,
             locked => return locked,
         };
         if self.terms.operands().iter().all(|operand| operand.name.is_some()) {
             return Err(error);
         }
+
         // An expression may fail on some row, so take the first one alone.
-        let first = self.terms.peek(&filter, Reading::Key, 1);
-        let rows = self.driver.ask(CLAIMING, &first, params).await?;
-        let Some(key) = rows.first().and_then(|row| row.get("seq")) else { return Err(error) };
-        let is_readable = read_one(self.driver, self.terms, key).await?.is_some();
-        self.lock_one(key, if is_readable { Reading::Message } else { Reading::Key }).await
+        let filter = filter + &self.terms.unheld(Reading::Key);
+        let rows_max = if unheld.is_empty() { 1 } else { HELD_ROWS_PASSED_MAX };
+        let first = self.terms.peek(&filter, Reading::Key, rows_max);
+        let only_unheld = format!("{}{unheld}", self.terms.only());
+
+        for row in self.driver.ask(CLAIMING, &first, params).await? {
+            let Some(key) = row.get("seq") else { break };
+            if read_one(self.driver, self.terms, key).await?.is_none() {
+                return self.lock_one(key, Reading::Key).await;
+            }
+
+            let mut params = limits(self.request);
+            params.push(("seq", key.clone()));
+            let free = self.terms.peek(&only_unheld, Reading::Key, 1);
+            if unheld.is_empty()
+                || !self.driver.ask(CLAIMING, &free, params.clone()).await?.is_empty()
+            {
+                return self.lock(&only_unheld, Reading::Message, params).await;
+            }
+        }
+
+        Err(error)
     }
 
     async fn lock_one(&self, key: &Cell, reading: Reading) -> Result<Option<Locked<'a>>> {
@@ -203,6 +230,7 @@ impl Claimed for Guarded<'_> {
     async fn mark(self: Box<Self>, marks: &[Mark]) -> Result<Marked> {
         let Self { driver, plan, claimed, keys } = *self;
         let published = published(claimed.rows(), marks);
+        let held_keys = held_keys(driver.table(), claimed.rows(), marks);
         let remember = |(seq, message): &(i64, Arc<Message>)| {
             let (key, name) = keys.get(seq)?.clone();
             Some(Published { key, name: name?, fingerprint: fingerprint(message), is_tried: false })
@@ -220,7 +248,7 @@ impl Claimed for Guarded<'_> {
             Err(error) => error,
             Ok(marked) => {
                 unmarked.rows.clear();
-                skip_refused(driver, &keys, marks, &marked);
+                skip_refused(driver, &keys, &held_keys, marks, &marked);
                 if !has_no_effect(driver, &plan, first, is_repeat).await {
                     return Ok(marked);
                 }
@@ -258,7 +286,7 @@ impl Drop for RememberOnDrop<'_> {
 /// The published messages, in the order of their rows.
 fn published(rows: &[ClaimedRow], marks: &[Mark]) -> Vec<(i64, Arc<Message>)> {
     let marks = marks.iter().filter(|mark| mark.verdict == ClaimResult::Published);
-    let seqs: std::collections::HashSet<i64> = marks.map(|mark| mark.seq).collect();
+    let seqs: HashSet<i64> = marks.map(|mark| mark.seq).collect();
     let message = |row: &ClaimedRow| match &row.content {
         Content::Message(message) if seqs.contains(&row.seq) => {
             Some((row.seq, Arc::clone(message)))
@@ -266,6 +294,17 @@ fn published(rows: &[ClaimedRow], marks: &[Mark]) -> Vec<(i64, Arc<Message>)> {
         _ => None,
     };
     rows.iter().filter_map(message).collect()
+}
+
+/// The message keys that these marks hold back, by the seq of the quarantined row.
+fn held_keys(table: &Table, rows: &[ClaimedRow], marks: &[Mark]) -> HashMap<i64, String> {
+    let is_holding = |mark: &&Mark| {
+        matches!(mark.verdict, ClaimResult::Quarantined { .. }) && table.holds_keys()
+    };
+    let seqs: HashSet<i64> = marks.iter().filter(is_holding).map(|mark| mark.seq).collect();
+
+    let holding = rows.iter().filter(|row| seqs.contains(&row.seq));
+    holding.filter_map(|row| Some((row.seq, row.key.as_deref()?.to_owned()))).collect()
 }
 
 /// Whether a batch's first row is still pending after its mark. That costs a query, so it is checked
@@ -283,14 +322,24 @@ async fn has_no_effect(
 }
 
 /// Lets later claims pass over the rows that the relay went past but could not quarantine.
-fn skip_refused(driver: &dyn Driver, keys: &RowKeys, marks: &[Mark], marked: &Marked) {
+fn skip_refused(
+    driver: &dyn Driver,
+    keys: &RowKeys,
+    held_keys: &HashMap<i64, String>,
+    marks: &[Mark],
+    marked: &Marked,
+) {
     let table = driver.table();
     let Some(refused) = marked.refused.as_ref().filter(|_| table.can_quarantine()) else { return };
     for mark in marks.iter().filter(|mark| refused.seqs.contains(&mark.seq)) {
         if let ClaimResult::Quarantined { error, .. } = &mark.verdict
             && let Some((_, Some(name))) = keys.get(&mark.seq)
         {
-            table.unmarked().skip(name.clone(), clean_error(error));
+            table.unmarked().skip(
+                name.clone(),
+                held_keys.get(&mark.seq).cloned(),
+                clean_error(error),
+            );
         }
     }
 }

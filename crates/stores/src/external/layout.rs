@@ -208,6 +208,16 @@ impl Layout {
         }
     }
 
+    /// Whether a row that can never be published holds back the later rows of its key. It does if
+    /// keys have an order, unless the layout says to skip such rows.
+    pub(crate) fn holds_keys(&self) -> bool {
+        let Kind::Mapped(mapping) = &self.kind else { return false };
+        let is_ordered = mapping.order.is_some() && self.sharing == Sharing::Alone;
+        let skips = self.rules.skip_unpublishable && !self.has_quarantine();
+
+        mapping.key.is_some() && is_ordered && !skips
+    }
+
     /// Returns whether a column can mark a row as quarantined.
     #[must_use]
     pub fn has_quarantine(&self) -> bool {

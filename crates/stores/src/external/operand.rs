@@ -80,6 +80,11 @@ impl Operand {
         dialect == Dialect::Sqlite && self.shown().eq_ignore_ascii_case("rowid")
     }
 
+    /// Whether it can hold a text of this many characters.
+    pub(crate) fn fits(&self, chars: usize) -> bool {
+        self.column.as_ref().and_then(length_max).is_none_or(|max| chars <= max)
+    }
+
     fn equals(&self, value: &str) -> Constant {
         Constant { value: value.to_owned(), test: format!("{} = {value}", self.sql) }
     }

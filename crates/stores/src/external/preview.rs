@@ -56,7 +56,8 @@ fn shown(sets: &[Assignment]) -> Option<String> {
 }
 
 async fn next_rows(driver: &dyn Driver, terms: &Terms, rows_max: u32) -> Result<Vec<ExternalRow>> {
-    let [messages, keys] = [Reading::Message, Reading::Key].map(|it| terms.peek("", it, rows_max));
+    let [messages, keys] =
+        [Reading::Message, Reading::Key].map(|it| terms.peek(&terms.unheld(it), it, rows_max));
     match driver.ask(PREVIEWING, &messages, Vec::new()).await {
         Err(error) if !is_transient(&error) => read_one(driver, terms, &Cell::Null).await?,
         rows => return rows,

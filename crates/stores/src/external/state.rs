@@ -7,6 +7,10 @@ use super::operand::{Constant, Operand, Resolver, enclosed};
 use super::syntax::Syntax;
 use super::time::{TimeFormat, Times};
 
+/// Ends the reason of a quarantined row that holds back its key. Rows that something else has set
+/// aside lack it: later rows have usually passed those already.
+pub(crate) const HOLD_MARK: &str = " [holds its key]";
+
 /// Part of a `SET` clause.
 #[derive(Clone)]
 pub(crate) struct Assignment {
@@ -22,6 +26,8 @@ pub(crate) struct State {
     pub(crate) scope: String,
     pub(crate) pending: String,
     pub(crate) quarantined: String,
+    /// The quarantined rows that hold back their keys. `None` if no row can.
+    pub(crate) holding: Option<String>,
     /// `None` if only the layout's own SQL marks published rows.
     pub(crate) published: Option<String>,
     /// Empty if published rows are deleted.
@@ -63,6 +69,7 @@ pub(crate) struct Builder<'a> {
     pub(crate) rules: &'a Rules,
     /// Whether to cut errors to the length of their columns.
     pub(crate) truncates: bool,
+    pub(crate) holds_keys: bool,
 }
 
 /// The derived tests, before the layout's own conditions replace them.
@@ -87,13 +94,46 @@ impl Builder<'_> {
         }
         state.on_quarantined.extend(own(&rules.on_quarantined));
         let noted = self.note_failure(&mut state);
+        let last_error = self.column(&self.mapping.last_error);
         if !state.on_quarantined.is_empty() {
             state.on_quarantined.extend(noted.iter().cloned());
+            state.on_quarantined.extend(last_error.iter().map(|column| self.reason(column)));
         }
-        state.on_failed = noted.into_iter().chain(own(&rules.on_failed)).collect();
+        state.on_failed = noted;
+        state.on_failed.extend(last_error.iter().map(|column| self.error(column)));
+        state.on_failed.extend(own(&rules.on_failed));
         state.on_requeued.extend(own(&rules.on_requeued));
+
+        let narrowing =
+            tests.failed.clone().map_or_else(|| tests.unpublished.clone(), |test| vec![test]);
         self.add_conditions(&mut state, tests);
+        self.add_holding(&mut state, narrowing);
         state
+    }
+
+    /// `narrowing` is true of every row that the relay has quarantined, and lets an index find them.
+    fn add_holding(&self, state: &mut State, narrowing: Vec<String>) {
+        if !self.holds_keys || state.on_quarantined.is_empty() {
+            return;
+        }
+
+        let mut parts = vec![state.quarantined.clone()];
+        if self.rules.pending.is_none() && self.rules.on_quarantined.is_none() {
+            parts.extend(narrowing);
+        }
+        parts.extend(self.hold_column().map(|column| {
+            format!("{} LIKE '%{HOLD_MARK}%'", (self.syntax.cast)(&column.sql, "text"))
+        }));
+
+        state.holding = Some(parts.join(" AND "));
+    }
+
+    /// The column that gets [`HOLD_MARK`]. Without one, every quarantined row holds back its key.
+    fn hold_column(&self) -> Option<Operand> {
+        let reason = self.column(&self.mapping.quarantine_reason);
+        let column = reason.or_else(|| self.column(&self.mapping.last_error))?;
+
+        (self.holds_keys && column.fits(HOLD_MARK.len() * 3)).then_some(column)
     }
 
     fn add_conditions(&self, state: &mut State, tests: Tests) {
@@ -182,7 +222,7 @@ impl Builder<'_> {
         let time = self.column(&self.mapping.quarantined_at);
         let reason = self.column(&self.mapping.quarantine_reason);
         state.on_quarantined.extend(time.iter().map(|column| self.stamp(column)));
-        state.on_quarantined.extend(reason.iter().map(|column| self.error(column)));
+        state.on_quarantined.extend(reason.iter().map(|column| self.reason(column)));
         for column in time.iter().chain(&reason) {
             if let Some(Constant { value, test }) = self.unset(column, state) {
                 state.on_requeued.push(self.assign(column, &value, None));
@@ -196,7 +236,7 @@ impl Builder<'_> {
         }
     }
 
-    /// The assignments that count and describe a failure.
+    /// The assignments that count a failure and record its time.
     fn note_failure(&self, state: &mut State) -> Vec<Assignment> {
         let mut noted = Vec::new();
         if let Some(column) = self.column(&self.mapping.attempts) {
@@ -205,7 +245,6 @@ impl Builder<'_> {
             noted.push(self.assign(&column, &more, Some("one more")));
             state.on_requeued.push(self.assign(&column, "0", None));
         }
-        noted.extend(self.column(&self.mapping.last_error).map(|column| self.error(&column)));
         noted.extend(self.column(&self.mapping.failed_at).map(|column| self.stamp(&column)));
         noted
     }
@@ -247,6 +286,25 @@ impl Builder<'_> {
             true => (self.syntax.cut)(":error", (&self.mapping.table, column.shown())),
             false => (self.syntax.typed)(":error", "text"),
         };
+        self.assign_error(column, text)
+    }
+
+    /// The error of a quarantined row, followed by the parameter `hold` even if it has to be cut.
+    fn reason(&self, column: &Operand) -> Assignment {
+        if self.hold_column().is_none_or(|marked| marked.sql != column.sql) {
+            return self.error(column);
+        }
+
+        let [hold, error] = [":hold", ":error"].map(|name| (self.syntax.typed)(name, "text"));
+        let cut = (self.syntax.cut)(
+            &format!("({hold} || {error})"),
+            (&self.mapping.table, column.shown()),
+        );
+
+        self.assign_error(column, format!("(substr({cut}, length({hold}) + 1) || {hold})"))
+    }
+
+    fn assign_error(&self, column: &Operand, text: String) -> Assignment {
         let value = match (column.kind(), self.syntax.dialect) {
             (Some(ValueKind::Json), Dialect::Postgres) => format!("to_jsonb({text})"),
             (Some(ValueKind::Json), Dialect::MySql) => format!("JSON_QUOTE({text})"),

@@ -172,6 +172,10 @@ impl Table {
         plan.statements.quarantine.is_some() || plan.terms.as_ref().is_some_and(Terms::skips)
     }
 
+    pub(crate) fn holds_keys(&self) -> bool {
+        self.layout.as_ref().is_some_and(Layout::holds_keys)
+    }
+
     pub(crate) fn parse(&self, operation: &'static str, sql: &str) -> Result<NamedSql> {
         NamedSql::parse(sql, self.syntax.dialect).map_err(|why| Error::invalid(operation, why))
     }

@@ -40,9 +40,17 @@ impl Terms {
         let (zone, configured) = (rules.time_zone.clone(), rules.time_format);
         let times = Times { dialect, zone, configured, observed };
         let truncates = layout.kind != Kind::Messaging;
-        let mut state =
-            Builder { syntax, resolver, times: &times, mapping: &mapping, rules, truncates }
-                .build();
+        let holds_keys = layout.holds_keys();
+        let mut state = Builder {
+            syntax,
+            resolver,
+            times: &times,
+            mapping: &mapping,
+            rules,
+            truncates,
+            holds_keys,
+        }
+        .build();
         let mut id = resolver.value(&mapping.id);
         let is_indexed =
             |column: &ColumnDescription| description.led_by(column).any(|index| !index.is_partial);

@@ -26,10 +26,17 @@ pub(crate) struct Unmarked {
     retry_at: Option<Instant>,
     /// The last rejection of a published row's mark.
     rejection: Option<(ErrorKind, String)>,
-    /// Rows that could not be quarantined, by name: until when they are skipped, and why.
-    skipped: HashMap<String, (Instant, String)>,
+    /// Rows that could not be quarantined, by name.
+    skipped: HashMap<String, Skipped>,
     /// The fingerprint of the first message of the last batch.
     last_first: Option<u64>,
+}
+
+struct Skipped {
+    until: Instant,
+    /// The message key that waits for the row.
+    held_key: Option<String>,
+    why: String,
 }
 
 /// A row that was published and is still pending.
@@ -82,17 +89,22 @@ impl Unmarked {
         self.rejection = Some((error.kind(), error.to_string()));
     }
 
-    pub(crate) fn skip(&mut self, name: String, why: String) {
+    pub(crate) fn skip(&mut self, name: String, held_key: Option<String>, why: String) {
         if self.skipped.len() < SKIPPED_MAX {
-            self.skipped.insert(name, (Instant::now() + SKIP_FOR, why));
+            self.skipped.insert(name, Skipped { until: Instant::now() + SKIP_FOR, held_key, why });
         }
     }
 
     /// The names of the rows that claims must pass over.
     pub(crate) fn names(&mut self) -> Vec<String> {
         let now = Instant::now();
-        self.skipped.retain(|_, (until, _)| now < *until);
+        self.skipped.retain(|_, row| now < row.until);
         self.published.iter().map(|row| &row.name).chain(self.skipped.keys()).cloned().collect()
+    }
+
+    /// The message keys that claims must pass over too.
+    pub(crate) fn held_keys(&self) -> Vec<String> {
+        self.skipped.values().filter_map(|row| row.held_key.clone()).collect()
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -120,7 +132,8 @@ impl Unmarked {
         let (detail, advice) = match self.describe().filter(|_| is_tried) {
             Some((_, detail)) => (detail, ADVICE),
             None => {
-                let (name, (_, why)) = self.skipped.iter().min_by_key(|(name, _)| *name)?;
+                let (name, Skipped { why, .. }) =
+                    self.skipped.iter().min_by_key(|(name, _)| *name)?;
                 let name = printable(name);
                 let detail = format!("row {name} can never be published and is skipped: {why}");
                 (detail, "fix or delete the row, or give the table a quarantine column")

@@ -3,7 +3,7 @@
 //! The rows form sequences: one in total order, or one per key. Sequences run concurrently within
 //! each target's in-flight limit. Each advances by ordered runs if it can, otherwise row by row.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -59,6 +59,11 @@ impl Pacing {
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Whether the row follows one of its key that this claim has quarantined.
+fn is_held(row: &ClaimedRow, held_keys: &HashSet<Arc<str>>) -> bool {
+    row.key.as_ref().is_some_and(|key| held_keys.contains(key))
 }
 
 pub(super) struct Pipeline<'a> {
@@ -131,7 +136,14 @@ impl<'a> Pipeline<'a> {
     async fn publish_sequence(&self, mut rows: &[&ClaimedRow], turn_ends: Option<Instant>) {
         // Rows of a declined run that are still to be published singly.
         let mut singles: usize = 0;
+        let mut held_keys = HashSet::new();
+
         while let Some(row) = rows.first() {
+            if is_held(row, &held_keys) {
+                rows = &rows[1..];
+                continue;
+            }
+
             let failure = match self.delivery.route(row) {
                 Err(end) => {
                     self.progress.begun(1);
@@ -140,7 +152,7 @@ impl<'a> Pipeline<'a> {
                 Ok((message, target)) => {
                     let run = target
                         .filter(|_| singles == 0)
-                        .and_then(|target| self.run_at(rows, target));
+                        .and_then(|target| self.run_at(rows, target, &held_keys));
                     let messages = run.as_deref().unwrap_or(std::slice::from_ref(message));
                     let Some(result) = self.send(rows, messages, target).await else { return };
                     rows = &rows[result.confirmed..];
@@ -151,6 +163,9 @@ impl<'a> Pipeline<'a> {
                 }
             };
             if let Some(end) = failure {
+                if self.delivery.holds_key(rows[0], &end) {
+                    held_keys.extend(rows[0].key.clone());
+                }
                 if !self.record_failure(rows[0], end) {
                     return;
                 }
@@ -163,7 +178,12 @@ impl<'a> Pipeline<'a> {
     }
 
     /// The ordered run that starts at the first row, if there is one.
-    fn run_at(&self, rows: &[&ClaimedRow], target: usize) -> Option<Vec<Arc<Message>>> {
+    fn run_at(
+        &self,
+        rows: &[&ClaimedRow],
+        target: usize,
+        held_keys: &HashSet<Arc<str>>,
+    ) -> Option<Vec<Arc<Message>>> {
         if rows.len() < RUN_MIN {
             return None;
         }
@@ -171,7 +191,8 @@ impl<'a> Pipeline<'a> {
         let mut run = Vec::new();
         let candidates =
             rows.iter().take(len_max.min(self.capacity[target].limit)).map_while(|row| {
-                let (message, to) = self.delivery.route(row).ok()?;
+                let (message, to) =
+                    self.delivery.route(row).ok().filter(|_| !is_held(row, held_keys))?;
                 run.push(Arc::clone(message));
                 (to == Some(target)).then_some(message)
             });

@@ -54,6 +54,8 @@ pub(super) struct Delivered {
     pub(super) attempts: u32,
     /// Set if attempts are counted in memory.
     uncounted: Option<attempts::Name>,
+    /// Whether it is quarantined, and holds back its key.
+    holds_key: bool,
     pub(super) end: End,
 }
 
@@ -94,7 +96,7 @@ impl Delivered {
             End::Quarantined { message, reason, error } => {
                 let text = error.text();
                 let cause = error.into_cause();
-                let holds = Hold::None;
+                let holds = if self.holds_key { Hold::Key } else { Hold::None };
                 Some(Report::Quarantined { seq, message, reason, error: text, holds, cause })
             }
         }
@@ -158,7 +160,13 @@ impl Delivery {
             Content::Message(message) => self.routes.place_of(message.topic()),
             Content::Undecodable(_) | Content::Blocked => None,
         };
-        Delivered { seq: row.seq, target, attempts, uncounted, end }
+        let holds_key = self.holds_key(row, &end);
+
+        Delivered { seq: row.seq, target, attempts, uncounted, holds_key, end }
+    }
+
+    pub(super) fn holds_key(&self, row: &ClaimedRow, end: &End) -> bool {
+        matches!(end, End::Quarantined { .. }) && row.key.is_some() && self.store.holds_keys()
     }
 
     fn attempts_of(&self, row: &ClaimedRow) -> (u32, Option<attempts::Name>) {

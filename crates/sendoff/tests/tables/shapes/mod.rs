@@ -19,6 +19,7 @@ macro_rules! on_all {
 }
 
 mod doctor;
+mod held;
 mod hidden;
 mod marks;
 mod reading;

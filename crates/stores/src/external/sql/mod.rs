@@ -2,6 +2,7 @@
 
 pub(crate) mod admin;
 mod checks;
+mod held;
 pub(crate) mod hidden;
 
 use sendoff_core::Result;
@@ -59,7 +60,7 @@ impl Terms {
             name: self.layout.name(),
             is_layout: true,
             emit: (self.layout.kind == Kind::Messaging).then_some(emit.as_str()),
-            claim: &self.claim("", Reading::Message),
+            claim: &self.claim(&self.unheld(Reading::Message), Reading::Message),
             published: &self.change(&state.on_published, ":seq"),
             published_many: many.as_deref(),
             quarantine: quarantine.as_deref(),
@@ -84,9 +85,15 @@ impl Terms {
         let count = |rows: &str| format!("(SELECT count(*) FROM {table} t WHERE {rows})");
         let mut sql =
             format!("SELECT {} AS pending, {} AS quarantined", count(pending), count(quarantined));
-        if let Some(is_due) = self.is_due() {
-            sql += &format!(", {} AS due", count(&format!("{pending} AND {is_due}")));
+
+        let due: Vec<String> = self.is_due().into_iter().chain(self.is_unheld()).collect();
+        if !due.is_empty() {
+            sql += &format!(", {} AS due", count(&format!("{pending} AND {}", due.join(" AND "))));
         }
+        if let Some(is_unheld) = self.is_unheld() {
+            sql += &format!(", {} AS held", count(&format!("{pending} AND NOT {is_unheld}")));
+        }
+
         if let Some(age) = self.age() {
             sql += &format!(", (SELECT {age} {} LIMIT 1) AS oldest_due_ms", self.claimable(""));
         }
@@ -148,7 +155,8 @@ impl Terms {
     /// Selects the first due row, with `columns` added.
     pub(crate) fn first_due(&self, columns: &str) -> String {
         let age = self.age().map(|age| format!(", {age} AS oldest_due_ms")).unwrap_or_default();
-        let (name, from) = (self.text(&self.key.sql), self.due_rows(""));
+        let name = self.text(&self.key.sql);
+        let from = self.due_rows(&self.unheld(Reading::Message));
         format!("SELECT 1 AS pending, {name} AS first_pending{age}{columns} {from} LIMIT 1")
     }
 
@@ -193,6 +201,10 @@ impl Terms {
             let (none, why) = (text("''"), text("'an SQL expression of the layout fails on it'"));
             columns +=
                 &format!(", {none} AS id, {none} AS topic, {none} AS body, {why} AS {FAULT}");
+            if let Some(key) = self.key_column() {
+                columns +=
+                    &format!(", {} AS {}", text(&key), self.syntax.dialect.identifier("key"));
+            }
             return (columns, "0".to_owned());
         }
         let body = self.resolver().value(&self.mapping.body);

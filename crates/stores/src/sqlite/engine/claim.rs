@@ -78,6 +78,10 @@ impl ClaimStore for SqliteEngine {
         self.table.can_quarantine()
     }
 
+    fn holds_keys(&self) -> bool {
+        self.table.holds_keys()
+    }
+
     async fn count(&self) -> Result<Stats> {
         count(self).await
     }

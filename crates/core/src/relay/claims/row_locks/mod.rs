@@ -212,11 +212,12 @@ impl RowLockRelay {
         counts: once::Counts,
         stop: impl Future<Output = ()> + Send,
     ) -> Result<Once> {
-        // Claims include held rows.
+        // Claims include the rows that a lane relay left held, but not those that the store holds.
+        let holds_keys = self.parts.store.holds_keys();
         let only_paused = Arc::new(AtomicBool::new(false));
         self.parts.only_paused = Some(Arc::clone(&only_paused));
         let is_drained = move |stats: &Stats| {
-            stats.due == 0 && stats.held == 0 || only_paused.load(Ordering::Relaxed)
+            stats.due == 0 && (holds_keys || stats.held == 0) || only_paused.load(Ordering::Relaxed)
         };
         let progress = self.progress();
         let ending = once::Ending {
@@ -297,7 +298,7 @@ impl RowLockBuilder {
     /// In per-key order the keys of a batch are published concurrently. A failure holds back only
     /// its key, with a delay that doubles up to a minute, and busy keys take turns with the others.
     /// In a store without [`ClaimStore::claim_except`], such keys can fill the batch. A
-    /// quarantined row holds nothing back.
+    /// quarantined row holds back its key only if the store [says so](ClaimStore::holds_keys).
     pub fn hold(mut self, hold: Hold) -> Self {
         self.0.hold = hold;
         self

@@ -54,6 +54,7 @@ pub(super) fn layout(
     ignored::account(&mut draft, &marks, &rows);
     draft.proposal.pending = marks.pending(&draft);
     order::index(&mut draft, &marks, order);
+    order::quarantine_index(&mut draft, &marks);
     if survey.rows() == 0 {
         draft.proposal.note("The table is empty, so every guess rests on names and types alone.");
     }

@@ -162,3 +162,26 @@ pub(super) fn index(draft: &mut Draft<'_>, marks: &Marks<'_>, order: Option<&Col
     };
     draft.proposal.index = Some(format!("CREATE INDEX{how} {name} ON {table} {key};"));
 }
+
+/// Each claim reads the keys of the quarantined rows. Only PostgreSQL's index of pending rows omits them.
+pub(super) fn quarantine_index(draft: &mut Draft<'_>, marks: &Marks<'_>) {
+    let survey = draft.survey;
+    let Some(status) = &marks.status else { return };
+    let Some(failed) = status.words.get(2) else { return };
+
+    let is_indexed =
+        survey.indexes.iter().any(|one| one.columns.first() == Some(&status.column.name));
+    if is_indexed || survey.dialect != Dialect::Postgres || draft.value("key").is_none() {
+        return;
+    }
+
+    let column = survey.dialect.name(&status.column.name);
+    let how = if survey.is_partitioned { "" } else { " CONCURRENTLY" };
+    let sql = format!(
+        "CREATE INDEX{how} {} ON {} ({column}) WHERE {column} = {};",
+        draft.index_name("failed"),
+        draft.table(),
+        survey.dialect.literal(failed)
+    );
+    draft.suggest("A quarantined row holds back its key. This index finds such rows quickly.", sql);
+}
