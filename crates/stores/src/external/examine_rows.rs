@@ -301,10 +301,7 @@ impl Rows<'_> {
         Ok(is_zone_unknown(self.driver, self.terms).await?.then(|| {
             Finding::warning(
                 "time-zone",
-                format!(
-                    "{} has no time zone, and is written in the server's, not in UTC",
-                    column.name
-                ),
+                format!("{} has no time zone, and is written in the server's", column.name),
                 "set `time_zone` to the zone that the application writes; most ORMs use UTC",
             )
         }))

@@ -37,8 +37,8 @@ pub(crate) async fn of_queries(driver: &dyn Driver, terms: &Terms) -> Result<Vec
         && is_zone_unknown(driver, terms).await?
     {
         let found = format!(
-            "{} has no time zone and the server's is not UTC, so rows could be published hours \
-             early or late",
+            "{} has no time zone, and the server's may not be the application's, so rows could be \
+             published hours early or late",
             column.name
         );
         let next = "set `time_zone` in [layout] to the zone that the application writes; most ORMs use UTC";
@@ -156,13 +156,15 @@ fn missing_order(terms: &Terms) -> Option<Finding> {
     Some(Finding::failure("order", found, next))
 }
 
-/// Whether times without a zone could be in UTC or in another zone, the server's.
+/// Whether times without a zone would be read in the server's, although it is not UTC or the URL
+/// names another.
 pub(crate) async fn is_zone_unknown(driver: &dyn Driver, terms: &Terms) -> Result<bool> {
-    if terms.times.zone.is_some() || driver.has_time_zone() {
+    if terms.times.zone.is_some() {
         return Ok(false);
     }
 
-    let rows = driver.ask(VERIFYING, &terms.is_session_in_utc(), Vec::new()).await?;
+    let is_known = driver.is_zone_of_url_known().unwrap_or_else(|| terms.syntax.is_utc.to_owned());
+    let rows = driver.ask(VERIFYING, &format!("SELECT {is_known} AS c0"), Vec::new()).await?;
     Ok(rows.first().is_none_or(|row| row.integer("c0") != Ok(Some(1))))
 }
 

@@ -88,9 +88,9 @@ pub(crate) trait Driver: Sync {
     /// Checks the server's own settings.
     async fn examine_server(&self) -> Result<Vec<Finding>>;
 
-    /// Whether something other than the layout says which time zone the table uses.
-    fn has_time_zone(&self) -> bool {
-        false
+    /// If the URL names a time zone, an expression that is 1 if the server knows it, and otherwise 0.
+    fn is_zone_of_url_known(&self) -> Option<String> {
+        None
     }
 
     /// Parses and runs a query.

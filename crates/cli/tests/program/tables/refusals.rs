@@ -143,3 +143,18 @@ fn a_due_time_without_a_zone_needs_one_unless_the_server_is_in_utc() {
     database.configure(SOURCE, &format!("{MARK}\ndue_at = 'due'\ntime_zone = 'UTC'"));
     assert_eq!(database.relayed("id"), ["1"]);
 }
+
+#[test]
+fn a_zone_in_the_url_counts_only_if_the_server_knows_it() {
+    let database = events("mysql", "id int PRIMARY KEY, due datetime", "1");
+    database.configure(SOURCE, &format!("{MARK}\ndue_at = 'due'"));
+    let relay_in = |zone: &str| {
+        let separator = if database.url.contains('?') { '&' } else { '?' };
+        let store = format!("{}{separator}timezone={zone}", database.url);
+        database.folder.run(&["relay", "--once", "--store", &store])
+    };
+
+    let unknown = relay_in("Atlantis/Harbour");
+    assert!(unknown.code == 2 && unknown.err.contains("set `time_zone`"), "{unknown:?}");
+    relay_in("-05:00").ok();
+}

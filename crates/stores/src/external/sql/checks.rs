@@ -38,9 +38,4 @@ impl Terms {
             groups.join(", ")
         )
     }
-
-    /// Returns 1, as `c0`, if the session's time zone is UTC.
-    pub(crate) fn is_session_in_utc(&self) -> String {
-        format!("SELECT {} AS c0", self.syntax.is_utc)
-    }
 }

@@ -69,7 +69,7 @@ impl Driver for MySqlEngine {
         doctor::server(&mut self.connect(VERIFYING).await?, self.admin.address.as_str()).await
     }
 
-    fn has_time_zone(&self) -> bool {
-        self.admin.address.time_zone().is_some()
+    fn is_zone_of_url_known(&self) -> Option<String> {
+        self.admin.address.time_zone().map(super::sql::is_zone_known)
     }
 }

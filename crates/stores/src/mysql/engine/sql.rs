@@ -42,19 +42,26 @@ pub(super) static SYNTAX: Syntax = Syntax {
 /// Prepares a session. Times are local to the layout's zone, the URL's, or the server's.
 pub(super) fn session(table: &Table, zone_of_url: Option<&str>) -> String {
     let Some(layout) = &table.layout else { return "SET time_zone = DEFAULT".to_owned() };
-    let zone = |zone: &str| match offset_minutes(zone) {
-        Some(0) => "'+00:00'".to_owned(),
-        _ => Dialect::MySql.literal(zone),
-    };
-    let zone = match (layout.rules.time_zone.as_deref().map(zone), zone_of_url.map(zone)) {
-        (Some(zone), _) => zone,
+    let zone = match (layout.rules.time_zone.as_deref(), zone_of_url) {
+        (Some(zone), _) => zone_literal(zone),
         // The application's driver may know names that the server does not.
         (None, Some(zone)) => {
-            format!("IF(CONVERT_TZ(NOW(), '+00:00', {zone}) IS NULL, @@global.time_zone, {zone})")
+            format!("IF({}, {}, @@global.time_zone)", is_zone_known(zone), zone_literal(zone))
         }
         (None, None) => "DEFAULT".to_owned(),
     };
     format!("SET time_zone = {zone}, sql_mode = 'STRICT_ALL_TABLES,PIPES_AS_CONCAT'")
+}
+
+fn zone_literal(zone: &str) -> String {
+    match offset_minutes(zone) {
+        Some(0) => "'+00:00'".to_owned(),
+        _ => Dialect::MySql.literal(zone),
+    }
+}
+
+pub(super) fn is_zone_known(zone: &str) -> String {
+    format!("CONVERT_TZ(NOW(), '+00:00', {}) IS NOT NULL", zone_literal(zone))
 }
 
 /// A column as UTF-8 bytes, which no collation folds. Other values need no conversion.
