@@ -109,7 +109,42 @@ impl Source {
             });
             findings.extend(more);
         }
+
+        findings.extend(Box::pin(self.shared_ids(external, facts, &others)).await?);
         Ok(findings)
+    }
+
+    /// Fails if tables that share a source each number their own rows.
+    async fn shared_ids(
+        &self,
+        external: &External,
+        first: &Row,
+        others: &[Row],
+    ) -> Result<Option<Finding>> {
+        if others.is_empty() || external.layout.has_source() {
+            return Ok(None);
+        }
+
+        // Tables with the same default draw their ids from one sequence.
+        let mut defaults = Vec::new();
+        for facts in std::iter::once(first).chain(others) {
+            let projection = external.project(self.columns(facts.get("table_id")).await?);
+
+            // Such a reader has no source column, and Kafka does not look at its records' ids.
+            let id = projection.numbered_id().filter(|_| !projection.is_mapped_by_reader());
+            defaults.extend(id.map(|id| id.default.clone()));
+        }
+
+        let can_collide = defaults.windows(2).any(|pair| pair[0].is_none() || pair[0] != pair[1]);
+        Ok(can_collide.then(|| {
+            Finding::failure(
+                "source",
+                "several tables number their own rows under one source, so their messages could be \
+                 dropped as each other's duplicates",
+                "set `source` in [layout] to a column that tells the tables apart, or give their ids \
+                 one sequence",
+            )
+        }))
     }
 
     async fn examine_table(
@@ -127,7 +162,8 @@ impl Source {
         let shape = match projection.check(&[]) {
             Err(why) => Finding::failure(TABLE, format!("{table}: {why}"), FIX),
             Ok(())
-                if projection.has_numbered_ids() && external.layout.has_only_default_source() =>
+                if projection.numbered_id().is_some()
+                    && external.layout.has_only_default_source() =>
             {
                 missing_source(&external.layout)
             }

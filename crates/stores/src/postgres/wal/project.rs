@@ -135,11 +135,17 @@ impl<'a> Projection<'a> {
         }
     }
 
-    /// Whether the column of the ids is an integer.
-    pub(super) fn has_numbered_ids(&self) -> bool {
-        let id = self.fields.iter().find(|field| field.name == "id");
+    /// The column of the ids, if it is an integer.
+    pub(super) fn numbered_id(&self) -> Option<&TableColumn> {
+        let id = self.fields.iter().find(|field| field.name == "id")?;
+        let column = self.columns.get(id.index?)?;
 
-        id.and_then(|id| id.index).is_some_and(|at| self.columns[at].format == Format::Integer)
+        (column.format == Format::Integer).then_some(&column.definition)
+    }
+
+    /// Whether the reader maps the table's columns itself, as Debezium's router does.
+    pub(super) fn is_mapped_by_reader(&self) -> bool {
+        matches!(self.whole, Ok(Some(_)))
     }
 
     /// `None` if the reader skips the row.

@@ -197,3 +197,17 @@ async fn a_new_slot_is_refused_until_the_rows_before_it_are_copied_or_skipped() 
     shop.drain().await;
     assert_eq!(shop.delivered(), "a2");
 }
+
+#[tokio::test]
+async fn tables_that_share_a_source_must_not_number_their_own_rows() {
+    let north = TABLE.replace("outboxevent", "north").replace("(id text", "(id serial");
+    let mut shop =
+        Shop::with(config(), &format!("{north}; {}", north.replace("north", "south"))).await;
+    shop.options.tables = vec!["public.(north|south)".to_owned()];
+
+    let refused = failures(shop.store().init(WalInit::default()).await.unwrap());
+    assert_eq!(Vec::from_iter(refused.iter().map(|one| one.check)), ["source"]);
+
+    shop.sql("ALTER TABLE south ALTER id SET DEFAULT nextval('north_id_seq')").await;
+    shop.init(WalInit::default()).await;
+}
