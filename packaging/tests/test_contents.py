@@ -69,7 +69,7 @@ def test_a_worker_finds_the_binary_of_the_npm_package(packages: str, request: py
     npm = request.getfixturevalue(packages)
     app = npm.parents[2] / "app.mjs"
     app.write_text("""import { Worker } from "sendoff";
-        const idle = { dialect: "sqlite", execute() {}, transaction() {} };
+        const idle = { dialect: "sqlite", execute: () => ({ rows: [["||shop.db"]] }), transaction() {} };
         const worker = new Worker(idle, { store: "sqlite:shop.db" }).subscribe("billing", "t", () => {});
         await worker.start();
         await worker.stop();""")

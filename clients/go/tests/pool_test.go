@@ -14,16 +14,14 @@ import (
 	"sendoff/sendoffpgx"
 )
 
-func TestDrainFailsOnAnotherOutbox(t *testing.T) { on(t, mainDrivers, otherOutbox, otherOutbox) }
+func TestAWorkerRefusesAnotherOutbox(t *testing.T) { on(t, mainDrivers, otherOutbox, otherOutbox) }
 
 func otherOutbox[Tx any](a *app[Tx]) {
 	other := newDatabase(a.T, a.driver)
 	worker := a.recorder(sendoff.WorkerConfig{Store: other.url})
 	contains(a.T, a.drain(worker), "outbox")
+	contains(a.T, worker.Start(a.ctx), "the application's pool uses")
 	equal(a.T, other.column("SELECT name FROM sendoff.outbox_subscriber"), []string{})
-	a.start(worker)
-	a.awaitLog("event=outboxes_differ")
-	contains(a.T, a.drain(worker), "outbox")
 }
 
 func TestTheRelayFollowsThePoolsPassword(t *testing.T) {

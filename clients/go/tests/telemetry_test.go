@@ -34,12 +34,6 @@ func (d *database) trace(ctx context.Context, started sendoff.Span) (context.Con
 	}
 }
 
-func (d *database) awaitLog(want string) {
-	d.Helper()
-	eventually(func() bool { return strings.Contains(d.logged(), want) })
-	contains(d.T, d.logged(), want)
-}
-
 func TestSpansSeeTheCommitTheTimeoutAndTheGiveUp(t *testing.T) {
 	a := onPgx(t)
 	worker := a.worker(sendoff.WorkerConfig{})

@@ -230,7 +230,7 @@ def test_a_transaction_that_finds_no_connection_uses_an_attempt_from_the_second_
     attempts, connect = [], shop.own._connect
 
     def refuse_twice():
-        if len(attempts) < 3:
+        if len(attempts) in (1, 2):
             raise ConnectionRefusedError
         return connect()
 

@@ -20,11 +20,12 @@ def events(caplog, name):
 
 
 @among(*DRIVERS if drivers.FULL else [SQLITE])
-def test_a_store_that_is_not_the_pools_is_reported(driver, shop, new_store, caplog):
+def test_a_store_that_is_not_the_pools_is_refused(driver, shop, new_store):
     shop.own.store = new_store(driver.dialect).prepare().url
     shop.own.subscribe("s", "t", print)
-    wait(shop.own.start())
-    eventually(lambda: events(caplog, "outboxes_differ"))
+
+    with pytest.raises(sendoff.SendoffError, match="the application's pool uses"):
+        wait(shop.own.start())
 
 
 @drivers.slow
@@ -64,7 +65,7 @@ def test_the_logger_gets_each_failure_once_even_if_it_raises(shop, caplog, capfd
         [record] = eventually(lambda: shop.store.effects() and events(caplog, "quarantined"))
     assert "stray" in record.getMessage() and "stray" not in capfd.readouterr().err
     assert sum("flaky" in text for text in caplog.messages) == 1
-    assert not shop.own.is_ready and not events(caplog, "outboxes_differ")
+    assert not shop.own.is_ready
 
 
 @among(SQLITE)

@@ -1,6 +1,7 @@
 """`message_status`, through each driver."""
 
 import json
+from contextlib import closing
 from dataclasses import asdict
 from datetime import timedelta
 
@@ -46,7 +47,7 @@ def test_it_shows_each_subscriber_of_a_worker(driver, connect, new_store):
         raise sendoff.Reject("no café")
 
     store = new_store(driver.dialect).prepare()
-    worker = sendoff.Worker(pytest.fail, store=store.url)
+    worker = sendoff.Worker(lambda: closing(drivers.plain_connection(store.url)), store=store.url)
     worker.subscribe("billing", "t", lambda *_: None, transaction=False)
     worker.subscribe("email", "t", reject, transaction=False)
     id = sendoff.send_in_own_transaction(lambda: drivers.plain_connection(store.url), "t")

@@ -274,7 +274,7 @@ def test_a_handler_that_has_lost_its_claim_commits_nothing(driver, store, worker
 @drivers.slow
 @among(SQLITE)
 def test_a_failure_to_connect_costs_no_attempt(driver, store):
-    failures = [OSError] * 3
+    failures = []
 
     def connect():
         if failures:
@@ -284,6 +284,7 @@ def test_a_failure_to_connect_costs_no_attempt(driver, store):
     worker = sendoff.Worker(connect, store=store.url.replace("sqlite:", "sqlite+pysqlite:///"))
     subscribe(worker, "once", "t", lambda connection, _: add_effect(driver, connection, 1), attempts_max=1)
     with worker:
+        failures += [OSError] * 3
         send(store, {"topic": "t"})
         eventually(lambda: is_empty(store))
     assert (failures, store.effects()) == ([], [1])

@@ -180,7 +180,7 @@ describe("integrations", { skip: !isFull }, () => {
         "app/package.json": JSON.stringify({ type: "module", dependencies }),
         "app/yarn.lock": "",
         "app/app.mjs": `import { Worker } from "sendoff";
-          const idle = { dialect: "sqlite", execute() {}, transaction() {} };
+          const idle = { dialect: "sqlite", execute: () => ({ rows: [{ location: "||shop.db" }] }), transaction() {} };
           const worker = new Worker(idle, { store: "sqlite:shop.db" }).subscribe("billing", "t", () => {});
           await worker.start();
           await worker.stop();`,

@@ -16,9 +16,9 @@ import { folder as temporaryFolder, lastRelay, recordingLogger, shop } from "./w
 process.env["SENDOFF_LOG_LEVEL"] = "warn";
 
 for (const driver of await allDrivers()) {
-  test(`${driver.name} on ${driver.dialect}: a store on another database is reported, and drain leaves it alone`, async (t) => {
+  test(`${driver.name} on ${driver.dialect}: a store on another database is refused, and drain leaves it alone`, async (t) => {
     const [own, other] = [await shop(t, driver), await shop(t, driver)];
-    const { logger, lines } = recordingLogger();
+    const { logger } = recordingLogger();
     const worker = own.worker({ store: other.db.url, logger }).subscribe("s", "t", () => {});
     if (driver.dialect !== "postgres") {
       for (const { client } of [own, other]) await client.transaction((tx) => barrier.create(tx, "b", ["a"]));
@@ -26,8 +26,7 @@ for (const driver of await allDrivers()) {
       await (isHidden ? assert.rejects(worker.drain(), /does not reach the drained database/) : worker.drain());
       assert.deepEqual([await count(own.db, own.outbox), await count(other.db, other.outbox)], [isHidden ? 1 : 0, 1]);
     }
-    await worker.start();
-    await until("it is reported", () => lines.some(({ event }) => event === "outboxes_differ"));
+    await assert.rejects(worker.start(), /the application's pool uses/);
   });
 }
 

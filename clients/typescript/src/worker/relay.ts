@@ -154,7 +154,6 @@ export class Relay {
         this.isReady = line.ready;
         return;
       case "drained":
-        // If the relay has another outbox, it has warned of that, and the drain runs the handlers itself.
         return application.progress.drained();
       case "deliver": {
         const batch = batchOf(line);

@@ -18,7 +18,7 @@ use crate::stall;
 use crate::stop::Stop;
 use crate::store::until_reachable;
 use crate::target::Targets;
-use crate::worker::{self, Application, Listener, Phase, Probe, open_store};
+use crate::worker::{self, Application, Listener, Phase, open_store};
 
 const OPERATION: &str = "starting a worker";
 /// How long the worker may take to store its results once the application is gone.
@@ -104,13 +104,9 @@ async fn serve(
     let worker = builder.settings(relay_settings).wake(wake).report(log).build()?;
 
     let monitor = Monitor::relay(&store);
-    let probe = Probe::start(application, configuration, &store)?;
     let register = until_reachable(|| async {
-        // A test's handlers must not use up the messages of another database.
-        if start.is_for_test() {
-            probe.check().await?;
-        }
         store.check_schema().await?;
+        worker::check_same_outbox(application, configuration, &store).await?;
         worker.register().await
     });
     let detector = stall::of_store(configuration, &store);
@@ -126,7 +122,7 @@ async fn serve(
     tracing::info!(event = "started", relay = %worker.id(), mode = "worker", from = store.shown, "the worker starts");
     application.ready();
     let names = start.subscribers.iter().map(|one| one.name.clone()).collect();
-    tokio::spawn(worker::answer_drains(Arc::clone(application), (*store).clone(), names, probe));
+    tokio::spawn(worker::answer_drains(Arc::clone(application), (*store).clone(), names));
     if start.pool.is_some() {
         tokio::spawn(worker::report_health(Arc::clone(application), worker.readiness()));
     }
@@ -177,6 +173,11 @@ async fn supervise(application: Arc<Application>, stop: Stop, parent: u32) {
 
 /// Runs as a task. On the main thread, every call to the store would wake another thread.
 async fn run_until_stopped(worker: Worker, application: Arc<Application>) {
+    if application.start.only_registers() {
+        application.reaches(Phase::Stopping).await;
+        return;
+    }
+
     let watched = Arc::clone(&application);
     let running = tokio::spawn(worker.run(async move {
         watched.reaches(Phase::Stopping).await;

@@ -7,22 +7,17 @@ use sendoff::backend::Store;
 use sendoff::worker::{has_work, run_tick};
 use sendoff::{Error, Result};
 
+use super::Application;
 use super::protocol::{self, Content, Outgoing};
 use super::schedule::TestTick;
-use super::{Application, Probe};
 
 const CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// Answers each `drain` line. The client bounds the wait, and the worker logs an outage.
-pub(crate) async fn answer_drains(
-    application: Arc<Application>,
-    store: Store,
-    names: Vec<String>,
-    probe: Probe,
-) {
+pub(crate) async fn answer_drains(application: Arc<Application>, store: Store, names: Vec<String>) {
     loop {
         let tick = application.next_drain().await;
-        if let Err(error) = prepare(&application, &store, &probe, tick).await {
+        if let Err(error) = prepare(&application, &store, tick).await {
             application.output.write(&Outgoing::Drained { error: Some(error.to_string()) });
             continue;
         }
@@ -41,13 +36,7 @@ pub(crate) async fn answer_drains(
     }
 }
 
-async fn prepare(
-    application: &Application,
-    store: &Store,
-    probe: &Probe,
-    tick: Option<TestTick>,
-) -> Result<()> {
-    probe.check().await?;
+async fn prepare(application: &Application, store: &Store, tick: Option<TestTick>) -> Result<()> {
     let Some(tick) = tick else { return Ok(()) };
     let subscriber = application.start.subscribers.iter().find(|one| one.name == tick.name);
     run_tick(store, &tick.name, tick.of(subscriber.and_then(|one| one.schedule.as_ref()))?).await

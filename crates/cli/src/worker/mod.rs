@@ -24,7 +24,7 @@ pub(crate) use health::{report_health, send_heartbeats};
 pub(crate) use hints::wake_on_hints;
 pub(crate) use input::read_start;
 pub(crate) use listener::Listener;
-pub(crate) use probe::Probe;
+pub(crate) use probe::check_same_outbox;
 pub(crate) use protocol::report_to_parent;
 pub(crate) use store::open_store;
 pub(crate) use tasks::run_tasks;

@@ -4,131 +4,83 @@
 
 use std::fmt;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
-use sendoff::store::delivery::DeliveryStore;
-use sendoff::{Error, Result};
-use tokio::sync::watch;
+use sendoff::{Error, ErrorKind, Result};
 
 use super::Application;
 use super::protocol::Outgoing;
 use crate::configuration::{Configuration, settings};
 use crate::store::Store;
 
+const OPERATION: &str = "checking the worker's outbox";
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-const RETRY_FIRST: Duration = Duration::from_secs(2);
-const RETRY_MAX: Duration = Duration::from_secs(300);
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Verdict {
-    /// The first comparison is running.
-    Pending,
-    /// One side did not answer.
-    Unknown,
-    Same,
-    /// The text names both outboxes.
-    Different(String),
-}
+/// # Errors
+/// [`ErrorKind::Invalid`] if the outboxes differ, and [`ErrorKind::Unreachable`] if that is not known yet.
+pub(crate) async fn check_same_outbox(
+    application: &Application,
+    configuration: &Configuration,
+    store: &Store,
+) -> Result<()> {
+    let Application { start, probe, output, .. } = application;
+    let deliveries = store.deliveries()?;
+    let (Some(pool), Some(query)) = (&start.pool, deliveries.location_query()) else {
+        return Ok(());
+    };
 
-/// A check that runs in the background until both sides have answered.
-#[derive(Debug)]
-pub(crate) struct Probe(watch::Sender<Verdict>);
-
-impl Probe {
-    pub(crate) fn start(
-        application: &Arc<Application>,
-        configuration: &Configuration,
-        store: &Store,
-    ) -> Result<Self> {
-        let schema = settings::find("postgres.schema").and_then(|one| configuration.text(one));
-        let origin = configuration.set(&settings::STORE).map(|value| value.origin.to_string());
-        let sides = Sides {
-            application: Arc::clone(application),
-            deliveries: store.deliveries()?,
-            schema: schema.unwrap_or_default().to_owned(),
-            store: format!(
-                "{}, from {}",
-                store.shown,
-                origin.as_deref().unwrap_or("the pool's settings")
-            ),
-        };
-        let verdict = watch::Sender::new(Verdict::Pending);
-        tokio::spawn(sides.settle(verdict.clone()));
-        Ok(Self(verdict))
+    if let Some(dialect) = &pool.dialect
+        && dialect != query.dialect
+    {
+        return Err(mismatch(dialect, query.dialect, configuration, store));
     }
 
-    /// Waits for the first comparison, and fails if the outboxes are known to differ.
-    pub(crate) async fn check(&self) -> Result<()> {
-        match self.0.subscribe().wait_for(|verdict| *verdict != Verdict::Pending).await.as_deref() {
-            Ok(Verdict::Different(what)) => Err(mismatch(what)),
-            _ => Ok(()),
-        }
+    let own_schema = settings::find("postgres.schema").and_then(|one| configuration.text(one));
+    let own_schema = own_schema.unwrap_or_default();
+    if let Some(schema) = &pool.schema
+        && query.dialect == "postgres"
+        && schema != own_schema
+    {
+        let of_pool = format!("the schema {schema}");
+        return Err(mismatch(&of_pool, &format!("the schema {own_schema}"), configuration, store));
     }
+
+    if start.only_registers() {
+        return Ok(());
+    }
+
+    let before = deliveries.location().await?;
+    let answer = probe.ask(output, &Outgoing::Probe { sql: query.sql }, ANSWER_WITHIN).await;
+    let of_pool = answer.as_deref().and_then(Location::parse).ok_or_else(unanswered)?;
+    let own = Location::parse(&before).ok_or_else(unanswered)?;
+    if of_pool.may_be(&own) {
+        return Ok(());
+    }
+
+    // A restart or a failover between the two queries would explain the difference.
+    if deliveries.location().await? != before {
+        return Err(unanswered());
+    }
+    Err(mismatch(&of_pool.to_string(), &own.to_string(), configuration, store))
 }
 
-fn mismatch(what: &str) -> Error {
-    Error::invalid("checking the worker's outbox", what).advice(
+fn mismatch(of_pool: &str, own: &str, configuration: &Configuration, store: &Store) -> Error {
+    let origin = configuration.set(&settings::STORE).map(|value| value.origin.to_string());
+    let origin = origin.as_deref().unwrap_or("the pool's settings");
+
+    let what = format!(
+        "the application's pool uses {of_pool}, but the worker uses {own} ({}, from {origin})",
+        store.shown
+    );
+    Error::invalid(OPERATION, what).advice(
         "give the worker the option `store` with the pool's database, and use the same schema",
     )
 }
 
-struct Sides {
-    application: Arc<Application>,
-    deliveries: Arc<dyn DeliveryStore>,
-    /// The store's schema, on PostgreSQL.
-    schema: String,
-    /// The store's URL, and where it was set.
-    store: String,
-}
-
-impl Sides {
-    async fn settle(self, shared: watch::Sender<Verdict>) {
-        let mut wait = RETRY_FIRST;
-        let verdict = loop {
-            if let Some(verdict) = self.compare().await {
-                break verdict;
-            }
-            shared.send_replace(Verdict::Unknown);
-            tokio::time::sleep(wait).await;
-            wait = (wait * 2).min(RETRY_MAX);
-        };
-        if let Verdict::Different(what) = &verdict {
-            tracing::warn!(event = "outboxes_differ", "{}", mismatch(what));
-        }
-        shared.send_replace(verdict);
-    }
-
-    async fn compare(&self) -> Option<Verdict> {
-        let Application { start, probe, output, .. } = &*self.application;
-        let (Some(pool), Some(query)) = (&start.pool, self.deliveries.location_query()) else {
-            return Some(Verdict::Same);
-        };
-        let differ = |pool: &dyn fmt::Display, own: &dyn fmt::Display| {
-            let what = format!("the application's pool uses {pool}, but the worker uses {own}");
-            Some(Verdict::Different(format!("{what} ({})", self.store)))
-        };
-        if let Some(dialect) = &pool.dialect
-            && dialect != query.dialect
-        {
-            return differ(dialect, &query.dialect);
-        }
-        if let Some(schema) = &pool.schema
-            && query.dialect == "postgres"
-            && *schema != self.schema
-        {
-            return differ(&format!("the schema {schema}"), &format!("the schema {}", self.schema));
-        }
-        let before = self.deliveries.location().await.ok()?;
-        let answer = probe.ask(output, &Outgoing::Probe { sql: query.sql }, ANSWER_WITHIN).await?;
-        let (pool, own) = (Location::parse(&answer)?, Location::parse(&before)?);
-        if pool.may_be(&own) {
-            return Some(Verdict::Same);
-        }
-        // A restart or a failover between the two queries would explain the difference.
-        let after = self.deliveries.location().await.ok()?;
-        differ(&pool, &own).filter(|_| before == after)
-    }
+fn unanswered() -> Error {
+    Error::new(ErrorKind::Unreachable, OPERATION)
+        .detail("the application's pool has not answered which database it uses")
+        .advice("check that the pool can connect, and has a free connection")
 }
 
 /// The result of a [`sendoff::store::delivery::LocationQuery`].

@@ -24,9 +24,15 @@ pub(crate) struct Start {
     pub(crate) pool: Option<Pool>,
     pub(crate) log: Option<bool>,
     pub(crate) heartbeat: Option<bool>,
+    register_only: Option<bool>,
 }
 
 impl Start {
+    /// Whether the worker takes no message, as in a server's master process, which must not use its pool.
+    pub(crate) fn only_registers(&self) -> bool {
+        self.register_only == Some(true)
+    }
+
     /// Whether the worker runs only for a test's drain.
     pub(crate) fn is_for_test(&self) -> bool {
         self.pool.as_ref().is_some_and(|pool| pool.must_match == Some(true))

@@ -17,13 +17,16 @@ fn with_pool(command: Command, pool: Value) -> Application {
 }
 
 /// Starts a worker on `store`, and answers its probe from the database of `pool`.
-fn probed(store: &Folder, pool: &Folder, must_match: bool) -> Application {
+fn probed(store: &Folder, pool: &Folder) -> Application {
+    let mut application = with_pool(store.command(&["worker"]), json!({}));
+    answer_probe(&mut application, pool);
+    application
+}
+
+fn answer_probe(application: &mut Application, pool: &Folder) {
     let url = pool.store();
     let dialect = url.split(':').next().unwrap();
-    let mut application = with_pool(
-        store.command(&["worker"]),
-        json!({ "dialect": dialect, "must_match": must_match }),
-    );
+
     let probe = application.next("probe");
     let sql = probe["sql"].as_str().unwrap();
     let value: String = match dialect {
@@ -35,12 +38,6 @@ fn probed(store: &Folder, pool: &Folder, must_match: bool) -> Application {
         .unwrap(),
     };
     application.write(&json!({ "type": "probe", "value": value.trim() }));
-    application
-}
-
-fn drain(application: &mut Application) -> Value {
-    application.write(&json!({ "type": "drain" }));
-    application.next("drained")["error"].take()
 }
 
 fn on_server(server: &Postgres) -> Folder {
@@ -51,21 +48,48 @@ fn on_server(server: &Postgres) -> Folder {
 }
 
 fn check_told_apart(own: &Folder, other: &Folder) {
-    let error = probed(own, other, true).next("error")["error"].to_string();
+    let error = probed(own, other).next("error")["error"].to_string();
     for folder in [own, other] {
         assert!(error.contains(folder.store().rsplit(['/', ':']).next().unwrap()), "{error}");
     }
     assert_eq!(run(own, "subscribers")["subscribers"], json!([]));
 
-    let mut running = probed(own, other, false);
-    assert_eq!(drain(&mut running).to_string(), error);
-    until("it warns", || running.relay.err().contains("outboxes_differ"));
-    running.stop();
-    assert_eq!(drain(&mut probed(own, own, true)), Value::Null);
+    probed(own, own).next("ready");
 }
 
 #[test]
-fn another_database_gets_a_warning_and_fails_a_drain() {
+fn a_worker_takes_nothing_until_its_pool_has_answered() {
+    let folder = Folder::with_store();
+    send(&folder, "a1");
+
+    let mut application = with_pool(folder.command(&["worker"]), json!({}));
+    application.next("probe");
+    application.write(&json!({ "type": "probe" }));
+    until("it says why it waits", || application.relay.err().contains("pool has not answered"));
+    assert_eq!(run(&folder, "subscribers")["subscribers"], json!([]));
+
+    answer_probe(&mut application, &folder);
+    assert_eq!(application.next("deliver")["messages"][0]["id"], "a1");
+}
+
+#[test]
+fn a_worker_that_only_registers_asks_nothing_and_takes_nothing() {
+    let folder = Folder::with_store();
+    send(&folder, "a1");
+
+    let mut line = start(&json!({ "protocol": 2 }));
+    line["pool"] = json!({});
+    line["register_only"] = json!(true);
+    let mut application = Application::spawn(folder.command(&["worker"]), &line);
+    assert_eq!(application.read()["type"], "ready");
+
+    let billing = run(&folder, "subscribers")["subscribers"][0].take();
+    assert_eq!((&billing["name"], &billing["workers"]), (&json!("billing"), &json!(0)));
+    application.stop();
+}
+
+#[test]
+fn a_worker_refuses_another_database() {
     check_told_apart(&Folder::with_store(), &Folder::with_store());
     check_told_apart(&postgres(), &postgres());
     check_told_apart(&Shop::migrated().folder, &Shop::migrated().folder);
@@ -79,7 +103,7 @@ fn another_server_schema_or_dialect_is_another_outbox() {
     for (dialect, schema, named) in
         [("postgres", "jobs", "schema jobs"), ("mysql", "sendoff", "mysql")]
     {
-        let pool = json!({ "dialect": dialect, "schema": schema, "must_match": true });
+        let pool = json!({ "dialect": dialect, "schema": schema });
         let error = with_pool(own.command(&["worker"]), pool).next("error").to_string();
         assert!(error.contains(named), "{error}");
     }
@@ -94,6 +118,7 @@ fn check_rotation(folder: &Folder, [old, new]: [&str; 2], revoke: impl Fn()) {
     let mut command = empty.command(&["worker"]);
     command.env("SENDOFF_POOL_URL", url(old));
     let mut application = with_pool(command, json!({}));
+    answer_probe(&mut application, folder);
     application.next("ready");
     revoke();
     for (user, ready) in [(old, false), (new, true)] {

@@ -252,14 +252,13 @@ class Worker(BaseWorker):
             kind: Threads(resources, limits, shortest_timeout, handover, self._clean_up) for kind in (True, False)
         }
         if not runs_handlers:
-            # They now ignore the probe and the deliveries, which the stop releases without counting an attempt.
             for threads in self._threads.values():
                 threads.close()
 
         self._relay = self._new_relay(program, environment, resources, self._threads)
         try:
             wakeup.start(self)
-            self._relay.start(keeps_trying)
+            self._relay.start(keeps_trying, register_only=not runs_handlers)
         except BaseException:
             self.stop(timedelta(0))
             raise

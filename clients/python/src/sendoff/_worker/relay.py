@@ -85,8 +85,13 @@ class Relay:
     def is_ready(self) -> bool:
         return self._is_healthy and not self._stopping.is_set() and not self.is_inherited
 
-    def start(self, keeps_trying: bool = False) -> None:
-        """With `keeps_trying`, it does not wait, and a first relay that fails is replaced like any later one."""
+    def start(self, keeps_trying: bool = False, *, register_only: bool = False) -> None:
+        """With `keeps_trying`, it does not wait, and a first relay that fails is replaced like any later one.
+
+        With `register_only`, the relay takes no message, and asks nothing that needs a connection of the pool.
+        """
+        if register_only:
+            self._greeting["register_only"] = True
         forks.prepare_for_worker()
         servers.warn_of_unsafe_settings()
 
@@ -201,7 +206,6 @@ class Relay:
                 self._has_started = self._is_healthy = True
                 self._settled.set()
             case "drained":
-                # If the relay has another outbox, it has warned of that, and the drain runs the handlers itself.
                 self.progress.drained()
             case "health":
                 self._is_healthy = line["ready"]

@@ -580,7 +580,7 @@ abstract class WorkerSuite extends Fixture {
     }
 
     @Test
-    void migrateCreatesTheTablesAndDrainRefusesAnotherOutbox() throws Exception {
+    void migrateCreatesTheTablesAndAWorkerRefusesAnotherOutbox() throws Exception {
         var other = new Worker(new DriverManagerDataSource(url.replace(store.getPath(), "/" + name)), "shop").binary(BINARY);
         assertTrue(refused("migrate", other::migrate).getMessage().contains(name));
         admin.execute("CREATE DATABASE " + name);
@@ -590,10 +590,9 @@ abstract class WorkerSuite extends Fixture {
             other.drain();
             commitAll(message(1));
             assertTrue(refused("relay", other.store(store.toString())::drain).getMessage().contains(name));
+            assertTrue(refused("relay", other::start).getMessage().contains(name));
             assertTrue(seen.isEmpty() && isPending("1"));
             Testing.reset(sendoff);
-            other.start();
-            assertTrue(refused("relay", other::drain).getMessage().contains(name));
         } finally {
             admin.execute("DROP DATABASE " + name + (isPostgres ? " WITH (FORCE)" : ""));
         }
