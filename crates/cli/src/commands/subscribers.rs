@@ -172,6 +172,13 @@ async fn list(configuration: &Configuration, store: &Store, format: Format) -> C
     text.extend(schedules(&all).map(|schedules| format!("\n{schedules}")));
     text.extend(brokers(&all).map(|brokers| format!("\n{brokers}")));
     text.extend(limits(&all).map(|limits| format!("\n{limits}")));
+    if !registered.published().is_empty() {
+        let topics = Vec::from_iter(registered.published().iter().map(ToString::to_string));
+        text.push_str(&format!(
+            "\nthese topics go to the workers' `to`, even if a subscriber takes them: {}\n",
+            shown(&topics.join(", "))
+        ));
+    }
     if !all.is_empty() && registered.has_targets() && !has_live_target(store).await {
         text.push_str(&format!(
             "\nthis outbox also has a target, and no running relay or worker publishes to it\n  -> {}\n",
@@ -263,10 +270,12 @@ async fn remove(store: &Store, name: &str, excuses: bool, format: Format) -> Com
     }
     log::change("remove_subscriber", json!({ "name": name }), 1);
     if name.contains('.') {
-        format.answer(
-            &json!({ "removed": name }),
-            "messages no longer wait for a relay with a target",
-        )?;
+        let text = if name == Subscribers::PUBLISHED {
+            "topics that have a subscriber no longer go to the workers' `to`"
+        } else {
+            "messages no longer wait for a relay with a target"
+        };
+        format.answer(&json!({ "removed": name }), text)?;
         return Ok(Exit::Done);
     }
     let topics = format!("{SUBSCRIBER_PREFIX}{name}.>");

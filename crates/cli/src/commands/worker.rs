@@ -135,7 +135,7 @@ async fn serve(
     Ok(Exit::Done)
 }
 
-/// The file's routes also get the subscribers' topics, and `to` only the others.
+/// The file's routes also get the subscribers' topics, and `to` only those that it got before they had one.
 fn routes(configuration: &Configuration) -> Result<Option<Routes>, Failure> {
     let has_default = configuration.set(&settings::TO).is_some();
     if !has_default && configuration.routes().targets.is_empty() {

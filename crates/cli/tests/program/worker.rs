@@ -346,28 +346,3 @@ fn a_store_with_weaker_tls_than_the_pool_is_kept_with_a_warning() {
         until(store, || relay.err().contains("weaker_tls") == warns);
     }
 }
-
-#[test]
-fn a_new_subscription_that_takes_topics_from_the_workers_target_gets_a_warning() {
-    let folder = Folder::with_store();
-
-    for (topics, warned_of) in [
-        (json!(["orders.*"]), None),
-        (json!(["orders.*", "orders.placed"]), None),
-        (json!(["orders.>", "orders.placed"]), Some("orders.>")),
-        (json!(["orders.>"]), None),
-    ] {
-        let mut command = folder.command(&["worker", "--log-format", "json"]);
-        command.env("SENDOFF_TO", "file:out.jsonl");
-        let mut application = Application::spawn(command, &start(&json!({ "topics": topics })));
-        application.next("ready");
-
-        application.write(&json!({ "type": "stop" }));
-        drop(application.input);
-        let log = application.relay.wait().ok().err;
-
-        let warnings = Vec::from_iter(log.lines().filter(|line| line.contains("topic_taken_from")));
-        assert_eq!(warnings.len(), usize::from(warned_of.is_some()), "{topics}: {log}");
-        assert!(warnings.iter().zip(warned_of).all(|(line, pattern)| line.contains(pattern)));
-    }
-}

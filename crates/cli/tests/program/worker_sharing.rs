@@ -1,6 +1,7 @@
 //! Workers and relays on one outbox.
 
 use sendoff_conformance::servers::{Postgres, PostgresConfig};
+use serde_json::json;
 
 use crate::program::folder::{Folder, until};
 use crate::program::stores::on_each;
@@ -76,4 +77,50 @@ fn emitted_messages_reach_subscribers_through_a_wal_relay() {
     folder.sql("SELECT sendoff_emit('orders.placed', id => 'after')");
     assert_eq!(application.answer("applied"), "after");
     until("the target has it too", || has_published("after"));
+}
+
+/// Starts a worker whose subscriber takes these topics, and sends a message to each of `sent`.
+fn deploy(folder: &Folder, topics: &[&str], sent: &[&str]) {
+    let mut application = Application::start_with(folder, &json!({ "topics": topics }));
+
+    for topic in sent {
+        run(folder, &format!("send --topic {topic} a-body"));
+        if topics.contains(topic) {
+            assert_eq!(application.handle("applied")["topic"], *topic);
+        }
+    }
+
+    await_counts(folder, &[("pending", 0), ("held", 0), ("quarantined", 0)]);
+    application.stop();
+}
+
+fn published_topics(folder: &Folder) -> Vec<String> {
+    let deliveries = folder.deliveries("out.jsonl");
+    Vec::from_iter(deliveries.iter().map(|one| one["topic"].as_str().unwrap().to_owned()))
+}
+
+#[test]
+fn a_new_subscriber_shares_only_the_topics_that_went_to_the_workers_target() {
+    on_each(|folder| {
+        configure(folder, "to = 'file:out.jsonl'");
+        deploy(folder, &["mail"], &["mail", "orders"]);
+        deploy(folder, &["mail", "orders", "jobs"], &["jobs", "orders"]);
+        assert_eq!(published_topics(folder), ["orders", "orders"]);
+        assert!(folder.run(&["subscribers"]).ok().out.contains("takes them: orders\n"));
+
+        run(folder, "subscribers remove sendoff.published");
+        deploy(folder, &["orders"], &["orders"]);
+        assert_eq!(published_topics(folder), ["orders", "orders"]);
+    });
+}
+
+#[test]
+fn a_new_subscriber_shares_its_topics_with_a_target_that_has_no_records() {
+    let folder = Folder::with_store();
+    configure(&folder, "to = 'file:out.jsonl'");
+    deploy(&folder, &["mail"], &[]);
+    folder.sql("DELETE FROM sendoff_outbox_subscriber WHERE topic = '$sendoff.recorded'");
+
+    deploy(&folder, &["mail", "orders"], &["mail", "orders"]);
+    assert_eq!(published_topics(&folder), ["orders"]);
 }

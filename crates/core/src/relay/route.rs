@@ -93,7 +93,8 @@ impl Routes {
         }
     }
 
-    /// Leaves the topics that have a [subscriber](crate::worker) to the subscribers alone.
+    /// Leaves the topics that have a [subscriber](crate::worker) to the subscribers alone. A topic that
+    /// was published before it had a subscriber is still published.
     #[must_use]
     pub fn unless_subscribed(self) -> Self {
         self.sharing(Vec::new())

@@ -1,5 +1,6 @@
 //! What a relay knows of the outbox's subscribers.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::publisher::{PublishError, Publisher};
 use crate::store::delivery::{
     BatchCommand, DeliveryStore, Listing, Subscribers, TargetsOf, announced,
 };
-use crate::store::{FetchRequest, FetchResult, OutboxStore};
+use crate::store::{Content, FetchRequest, FetchResult, OutboxStore};
 
 /// The address of a worker's relay that has no target.
 pub(crate) const NO_TARGET: &str = "worker:";
@@ -144,11 +145,39 @@ impl Registry {
                 store.register(&Subscribers::listing(of, own), keep).await?;
                 all.list(of, own);
             }
+
+            if matches!(own, Listing::Unsubscribed) {
+                record_published(&*store, &mut all, fetched).await?;
+            } else {
+                // The routes say which topics go to a target.
+                all.topics.remove(Subscribers::PUBLISHED);
+            }
         }
 
         self.exist.store(!all.is_empty(), Relaxed);
         *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(all);
         Ok(())
+    }
+}
+
+/// It precedes the publish, so that a crash cannot leave a published topic without a record.
+async fn record_published(
+    store: &dyn DeliveryStore,
+    all: &mut Subscribers,
+    fetched: &FetchResult,
+) -> Result<()> {
+    let topics: BTreeSet<&str> = fetched
+        .rows
+        .iter()
+        .filter_map(|row| match &row.content {
+            Content::Message(message) => Some(message.topic()),
+            Content::Undecodable(_) | Content::Blocked => None,
+        })
+        .collect();
+
+    match all.record_published(topics) {
+        Some(records) => store.register(&records, Duration::MAX).await,
+        None => Ok(()),
     }
 }
 

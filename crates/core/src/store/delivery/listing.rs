@@ -8,6 +8,8 @@ use crate::message::TopicPattern;
 
 /// Stored for [`Listing::Unsubscribed`]. No subscriber can take a reserved topic.
 const UNSUBSCRIBED: &str = "$sendoff.unsubscribed";
+/// Stored beside it by a process that records the topics that it publishes.
+const RECORDED: &str = "$sendoff.recorded";
 /// Stored for [`Listing::Guessed`], beside the pattern for all topics.
 const GUESSED: &str = "$sendoff.guessed";
 
@@ -32,7 +34,7 @@ impl TargetsOf {
 pub(crate) enum Listing<'a> {
     /// These topics, even if a subscriber takes them too.
     Shared(&'a [TopicPattern]),
-    /// Only the topics that no subscriber takes.
+    /// Only the topics that no subscriber takes, or that were published before one did.
     Unsubscribed,
     /// All topics, as a worker must assume of a relay that has not listed its own.
     Guessed,
@@ -42,7 +44,7 @@ impl Listing<'_> {
     fn stored_topics(&self) -> Vec<&str> {
         match self {
             Self::Shared(topics) => topics.iter().map(TopicPattern::as_str).collect(),
-            Self::Unsubscribed => vec![UNSUBSCRIBED],
+            Self::Unsubscribed => vec![UNSUBSCRIBED, RECORDED],
             Self::Guessed => vec![">", GUESSED],
         }
     }
@@ -70,17 +72,28 @@ impl Subscribers {
 
     /// Whether the registry has everything in this listing.
     pub(crate) fn lists(&self, of: TargetsOf, listing: Listing<'_>) -> bool {
-        self.topics.get(of.stored_name()).is_some_and(|stored| {
-            listing
-                .stored_topics()
-                .into_iter()
-                .all(|topic| stored.iter().any(|one| one.as_str() == topic))
-        })
+        listing.stored_topics().into_iter().all(|topic| self.stores(of, topic))
+    }
+
+    fn stores(&self, of: TargetsOf, topic: &str) -> bool {
+        self.topics.get(of.stored_name()).into_iter().flatten().any(|one| one.as_str() == topic)
+    }
+
+    pub(super) fn has_target_for_unsubscribed(&self) -> bool {
+        self.stores(TargetsOf::Workers, UNSUBSCRIBED)
+            || self.stores(TargetsOf::Relays, UNSUBSCRIBED)
+    }
+
+    /// Whether the workers have a target for unsubscribed topics, and no record of what it got.
+    pub(super) fn has_unrecorded_target(&self) -> bool {
+        self.stores(TargetsOf::Workers, UNSUBSCRIBED) && !self.stores(TargetsOf::Workers, RECORDED)
     }
 
     /// Whether any subscriber or target would get a message with this topic.
     pub(crate) fn has_taker(&self, topic: &str) -> bool {
-        self.topics.values().flatten().any(|one| one.as_str() == UNSUBSCRIBED || one.matches(topic))
+        let takers = self.topics.iter().filter(|(name, _)| name.as_str() != Self::PUBLISHED);
+        let mut patterns = takers.flat_map(|(_, patterns)| patterns);
+        patterns.any(|one| one.as_str() == UNSUBSCRIBED || one.matches(topic))
     }
 
     /// Whether one subscriber or listed target already gets every topic of this pattern.

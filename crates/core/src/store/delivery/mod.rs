@@ -32,6 +32,7 @@ mod location;
 mod member;
 mod peers;
 pub(crate) mod prefixed;
+mod published;
 pub(crate) mod queue;
 mod queue_mark;
 mod queue_readers;

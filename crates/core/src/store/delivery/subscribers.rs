@@ -88,7 +88,7 @@ impl Subscribers {
         self.queues.extend_from_slice(&other.queues);
     }
 
-    fn subscribed_at(&self, name: &str, topic: &str) -> Option<Timestamp> {
+    pub(super) fn subscribed_at(&self, name: &str, topic: &str) -> Option<Timestamp> {
         let times = self.added_at.get(name)?;
         let patterns = self.topics.get(name)?.iter().filter(|pattern| pattern.matches(topic));
         patterns.map(|pattern| times.get(pattern.as_str()).copied()).min()?
@@ -141,6 +141,7 @@ impl Subscribers {
         self.iter().any(|(_, topics)| matches(topics, topic))
             && !self.takes(Self::RELAYS, topic)
             && !self.takes(Self::WORKERS, topic)
+            && !self.was_published(topic)
     }
 
     /// If 0.1.3 could have made the message as a copy, returns its subscriber and the length of its prefix.

@@ -38,7 +38,8 @@ pub async fn remove_subscriber_with(
     let deliveries = store.deliveries()?;
     let mut removed = subscribers(store).await?;
     removed.topics.retain(|listed, _| {
-        listed == name || (name == Subscribers::RELAYS && listed == Subscribers::WORKERS)
+        let is_of_targets = listed == Subscribers::WORKERS || listed == Subscribers::PUBLISHED;
+        listed == name || (name == Subscribers::RELAYS && is_of_targets)
     });
 
     if removed.is_scheduled(name)

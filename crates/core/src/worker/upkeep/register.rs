@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::upgrade;
 use crate::error::Result;
-use crate::message::{RESERVED_PREFIX, TopicPattern};
+use crate::message::TopicPattern;
 use crate::relay::Routes;
 use crate::relay::subscribers::listing;
 use crate::store::delivery::{Listing, Peers, Subscribers, TargetsOf};
@@ -18,7 +18,7 @@ pub(in crate::worker) async fn at_start(setup: &Setup) -> Result<()> {
 
     let mut registry = setup.deliveries.subscribers().await?;
     guess_relays(setup, &relays, &mut registry).await?;
-    warn_of_taken_topics(setup, &registry);
+    keep_published_topics(setup, &registry).await?;
 
     renew(setup, Duration::MAX).await?;
     if let Some(mut ticker) = Ticker::new(setup) {
@@ -97,28 +97,14 @@ pub(in crate::worker) fn warn_of_mistakes(setup: &Setup) {
     }
 }
 
-/// A worker's `to` gets only the messages that no subscriber takes. So a new subscriber can silently
-/// end the messages of another service. `registry` must have been read before this worker registered.
-pub(in crate::worker) fn warn_of_taken_topics(setup: &Setup, registry: &Subscribers) {
-    let own_listing = setup.routes.as_ref().and_then(listing);
-    if !registry.lists(TargetsOf::Workers, Listing::Unsubscribed)
-        || matches!(own_listing, Some(Listing::Shared(_)))
-    {
-        return;
-    }
-
-    for (subscriber, patterns) in setup.own().iter() {
-        for pattern in patterns {
-            if !pattern.as_str().starts_with(RESERVED_PREFIX) && !registry.covers(pattern) {
-                tracing::warn!(
-                    event = "topic_taken_from_target",
-                    subscriber,
-                    topics = pattern.as_str(),
-                    "messages with these topics now go to the subscriber, and no longer to the \
-                     worker's `to`; to publish them too, give them a route or run `sendoff relay`"
-                );
-            }
-        }
+/// `registry` must have been read before this worker registered.
+pub(in crate::worker) async fn keep_published_topics(
+    setup: &Setup,
+    registry: &Subscribers,
+) -> Result<()> {
+    match registry.presume_published(&setup.own()) {
+        Some(records) => setup.deliveries.register(&records, Duration::MAX).await,
+        None => Ok(()),
     }
 }
 

@@ -160,7 +160,8 @@ impl<'a> Watch<'a> {
     /// Returns whether it wrote to the registry.
     async fn renew(&mut self, peers: &Peers) -> Result<bool> {
         if self.role.is_none() {
-            register::warn_of_taken_topics(self.setup, &self.setup.deliveries.subscribers().await?);
+            let registry = self.setup.deliveries.subscribers().await?;
+            register::keep_published_topics(self.setup, &registry).await?;
         }
 
         // After an outage, the other versions of the subscribers get time to register again.
