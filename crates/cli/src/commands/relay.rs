@@ -66,6 +66,10 @@ pub(crate) async fn run(
     };
     let (shown, is_stdout) = (&target.shown, target.is_stdout);
     let relay = Runner::build(&from, &target, settings)?;
+    tokio::select! {
+        checked = Box::pin(relay.check_other_relays()) => checked?,
+        () = &mut enough => return stopped_early(arguments.once),
+    }
     monitor.watch(relay.handle(), shown);
     let _recording = from.record_outages(&relay, &target);
     let mode = if configuration.is_wal() { "wal" } else { relay.mode() };

@@ -124,3 +124,15 @@ fn a_new_subscriber_shares_its_topics_with_a_target_that_has_no_records() {
     deploy(&folder, &["mail", "orders"], &["mail", "orders"]);
     assert_eq!(published_topics(&folder), ["orders"]);
 }
+
+#[test]
+fn a_look_at_the_outbox_through_stdout_takes_nothing_from_a_running_relay() {
+    on_each(|folder| {
+        configure(folder, "");
+        let _relay = folder.start(&["relay", "--to", "file:out.jsonl"]);
+        until("the relay has a lease", || run(folder, "status")["relays"] == 1);
+
+        let look = folder.run(&["relay", "--to", "stdout:", "--once"]);
+        assert!(look.code != 0 && look.err.contains("other targets: file:out.jsonl"), "{look:?}");
+    });
+}

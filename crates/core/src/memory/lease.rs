@@ -3,7 +3,7 @@
 use super::shared::later;
 use super::state::{RelayRow, State};
 use crate::lane::Lane;
-use crate::store::{Ask, LaneLease, LeaseGrant, LeaseRequest};
+use crate::store::{Ask, LaneLease, LeaseGrant, LeaseRequest, RelayHeartbeat};
 use crate::time::Timestamp;
 
 impl State {
@@ -21,6 +21,15 @@ impl State {
         }
         self.promote_orphans(&grant.lanes, now);
         grant
+    }
+
+    pub(super) fn relay_heartbeats(&self, now: Timestamp) -> Vec<RelayHeartbeat> {
+        let live = self.relays.iter().filter(|(_, row)| row.until > now);
+        Vec::from_iter(live.map(|(relay, row)| RelayHeartbeat {
+            relay: relay.clone(),
+            target: row.target.clone(),
+            until: row.until,
+        }))
     }
 
     /// Whether a relay owns a lane at this epoch. An expired lease counts until it is taken over.

@@ -22,8 +22,8 @@ use crate::publisher::PublishError;
 use crate::store::delivery::{BatchCommand, DeliveryStore, announce};
 use crate::store::{
     ActionRequest, Backlog, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant,
-    LeaseRequest, OpenSender, OutboxStore, PublishFailure, PublishResult, RelayId, ResumeRequest,
-    ResumeResult, Settled,
+    LeaseRequest, OpenSender, OutboxStore, PublishFailure, PublishResult, RelayHeartbeat, RelayId,
+    ResumeRequest, ResumeResult, Settled,
 };
 use crate::time::{Clock, Timestamp};
 
@@ -203,6 +203,11 @@ impl OutboxStore for MemoryStore {
         let mut state = self.shared.lock();
         state.need_schema("leasing lanes")?;
         Ok(state.lease(request, now))
+    }
+
+    async fn heartbeats(&self) -> Result<Vec<RelayHeartbeat>> {
+        let now = self.shared.now();
+        Ok(self.shared.lock().relay_heartbeats(now))
     }
 
     async fn look(&self, request: &FetchRequest) -> Result<FetchResult> {

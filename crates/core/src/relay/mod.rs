@@ -26,6 +26,7 @@ mod periodic;
 mod policy;
 mod receive;
 mod report;
+mod rival;
 mod route;
 mod run;
 mod settings;
@@ -75,7 +76,7 @@ use crate::time::Clock;
 ///
 /// Messages are delivered at least once, in order per key. Any number of relays can share a store:
 /// they divide its lanes, and one that lost its lease cannot retry or quarantine the new owner's
-/// messages.
+/// messages. A relay stands by while one with other targets is running.
 ///
 /// ```
 /// use std::sync::Arc;

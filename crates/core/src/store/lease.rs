@@ -113,6 +113,17 @@ pub struct LeaseGrant {
     pub relays: usize,
 }
 
+/// A live relay's heartbeat, from [`super::OutboxStore::heartbeats`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RelayHeartbeat {
+    /// The relay's id.
+    pub relay: String,
+    /// Its [`LeaseRequest::target`].
+    pub target: Option<String>,
+    /// When the heartbeat expires.
+    pub until: Timestamp,
+}
+
 /// A lane's stored state, for [`LeaseRequest::apply`]. Start from the default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]

@@ -70,7 +70,7 @@ pub use filter::{
     MessageCounts, MessageCursor, MessageFilter, MessagePage, RetainedPage, TopicCount,
 };
 pub use held::{HeldRequest, KeyCursor};
-pub use lease::{Ask, LaneLease, LaneState, LeaseGrant, LeaseRequest, RelayId};
+pub use lease::{Ask, LaneLease, LaneState, LeaseGrant, LeaseRequest, RelayHeartbeat, RelayId};
 pub use pause::{
     PAUSE_REASON_CHARS_MAX, ParkedFor, Pause, PauseAdmin, PauseFilter, PauseScope, PauseStatus,
     ResumeRequest, ResumeResult, TargetCapacity,
@@ -117,6 +117,15 @@ pub trait OutboxStore: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// Database errors.
     async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant>;
+
+    /// Up to 1,000 unexpired heartbeats, by relay. A relay that finds one with other targets stands by.
+    /// By default there are none. A store that wraps another one should pass this on.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn heartbeats(&self) -> Result<Vec<RelayHeartbeat>> {
+        Ok(Vec::new())
+    }
 
     /// Fetches due rows without locking or writing.
     ///

@@ -21,6 +21,7 @@ mod panics;
 mod pipelined;
 mod policies;
 mod polling;
+mod rivals;
 mod row_locks;
 mod runs;
 mod slow_target;

@@ -345,9 +345,10 @@ impl Host {
     /// Runs until `stop` completes, then finishes the work in progress.
     ///
     /// # Errors
-    /// If the store cannot be read at startup.
+    /// If the store cannot be read at startup, or a relay with a target is running on it.
     pub async fn run(self, stop: impl Future<Output = ()> + Send) -> Result<RelayCounters> {
         self.seen.load().await?;
+        self.relay.check_other_relays().await?;
         let mut background = JoinSet::new();
         for watch in self.watches {
             background.spawn(watch.run());

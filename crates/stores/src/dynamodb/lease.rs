@@ -2,7 +2,9 @@
 
 use sendoff_core::Result;
 use sendoff_core::lane::Lane;
-use sendoff_core::store::{Activity, Ask, LaneLease, LeaseGrant, LeaseRequest, LiveRelay};
+use sendoff_core::store::{
+    Activity, Ask, LaneLease, LeaseGrant, LeaseRequest, LiveRelay, RelayHeartbeat,
+};
 use sendoff_core::time::Timestamp;
 
 use super::rows::{Key, Row, micros, number, text};
@@ -71,6 +73,7 @@ impl DynamoDbStore {
             let row = Row::at(&own)
                 .with("lane_until_us", micros(until))
                 .with(LEASED_AT, micros(now))
+                .with_maybe("target", request.target.clone().map(text))
                 .with_ttl(until);
             self.table.put(OPERATION, row).await?;
         }
@@ -228,6 +231,21 @@ impl DynamoDbStore {
     async fn live_relays(&self, now: Timestamp) -> Result<usize> {
         let rows = self.table.query(OPERATION, RELAYS_AT, Range::default(), RELAYS_MAX).await?;
         Ok(rows.iter().filter(|row| is_live(row, now)).count())
+    }
+
+    pub(super) async fn read_heartbeats(&self) -> Result<Vec<RelayHeartbeat>> {
+        let now = self.now();
+        let rows = self.table.query(OPERATION, RELAYS_AT, Range::default(), RELAYS_MAX).await?;
+
+        let mut heartbeats = Vec::new();
+        for row in rows.iter().filter(|row| is_live(row, now)) {
+            heartbeats.push(RelayHeartbeat {
+                relay: String::from_utf8_lossy(&row.key()?.sort).into_owned(),
+                target: row.maybe_text("target").map(str::to_owned),
+                until: row.time("lane_until_us")?,
+            });
+        }
+        Ok(heartbeats)
     }
 
     pub(super) async fn read_activity(&self) -> Result<Activity> {

@@ -10,7 +10,7 @@ use sendoff_core::lane::Lane;
 use sendoff_core::publisher::PublishError;
 use sendoff_core::store::{
     Backlog, FetchRequest, FetchResult, LeaseGrant, LeaseRequest, OutboxStore, ProgressCheck,
-    PublishResult, RelayId, Settled,
+    PublishResult, RelayHeartbeat, RelayId, Settled,
 };
 use sendoff_core::time::{Clock, Timestamp};
 use sendoff_core::{Message, Result};
@@ -107,6 +107,10 @@ impl OutboxStore for DynamoDbStore {
 
     async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant> {
         self.lease_lanes(request).await
+    }
+
+    async fn heartbeats(&self) -> Result<Vec<RelayHeartbeat>> {
+        self.read_heartbeats().await
     }
 
     fn allows_quick_polls(&self) -> bool {

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use sendoff_core::store::{LaneState, LeaseGrant, LeaseRequest};
+use sendoff_core::store::{LaneState, LeaseGrant, LeaseRequest, RelayHeartbeat};
 use sendoff_core::time::Timestamp;
 use sendoff_core::{ErrorKind, Result};
 
@@ -78,6 +78,17 @@ pub(super) async fn lease(store: &MySqlStore, request: &LeaseRequest) -> Result<
         log_failure("held_messages", &error);
     }
     Ok(grant)
+}
+
+pub(super) async fn heartbeats(store: &MySqlStore) -> Result<Vec<RelayHeartbeat>> {
+    let mut connection = store.leases.get("listing relays").await?;
+    let rows = connection.rows(sql::heartbeats()).await?;
+
+    Ok(Vec::from_iter(rows.iter().map(|row| RelayHeartbeat {
+        relay: row.text(0),
+        target: row.maybe_text(1),
+        until: row.maybe_time(2).unwrap_or_default(),
+    })))
 }
 
 /// Leaves a lane that has kept its live owner as it is stored, or else extends it well beyond the heartbeat.

@@ -8,8 +8,8 @@ use sendoff_core::inbox::InboxAdmin;
 use sendoff_core::store::delivery::{DeliveryStore, announce};
 use sendoff_core::store::{
     ActionRequest, Backlog, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant,
-    LeaseRequest, OpenSender, OutboxStore, ProgressCheck, PublishFailure, PublishResult, RelayId,
-    ResumeRequest, ResumeResult, Settled, Stall,
+    LeaseRequest, OpenSender, OutboxStore, ProgressCheck, PublishFailure, PublishResult,
+    RelayHeartbeat, RelayId, ResumeRequest, ResumeResult, Settled, Stall,
 };
 use sendoff_core::{Message, PublishError, Result};
 
@@ -28,6 +28,10 @@ impl OutboxStore for MySqlStore {
 
     async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant> {
         lease::lease(self, request).await
+    }
+
+    async fn heartbeats(&self) -> Result<Vec<RelayHeartbeat>> {
+        lease::heartbeats(self).await
     }
 
     async fn look(&self, request: &FetchRequest) -> Result<FetchResult> {

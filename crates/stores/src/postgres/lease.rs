@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use futures_util::future::{join, join4};
 use sendoff_core::lane::Lane;
-use sendoff_core::store::{Ask, LaneLease, LeaseGrant, LeaseRequest, RelayId};
+use sendoff_core::store::{Ask, LaneLease, LeaseGrant, LeaseRequest, RelayHeartbeat, RelayId};
 use sendoff_core::{Error, ErrorKind, Result};
 use tokio_postgres::Row;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::ToSql;
 
+use super::admin::time;
 use super::fetch::lane_number;
 use super::pool::{Checkout, Pool};
 use super::sql;
@@ -53,6 +54,16 @@ pub(super) async fn lease(pool: &Pool, request: &LeaseRequest) -> Result<LeaseGr
     };
     checkout.keep();
     Ok(grant)
+}
+
+pub(super) async fn heartbeats(pool: &Pool) -> Result<Vec<RelayHeartbeat>> {
+    let rows = pool.read("listing relays", sql::HEARTBEATS, &[]).await?;
+
+    Ok(Vec::from_iter(rows.iter().map(|row| RelayHeartbeat {
+        relay: row.get(0),
+        target: row.get(1),
+        until: time(row, 2).unwrap_or_default(),
+    })))
 }
 
 /// The usual renewal: one statement, which writes one row. Returns `None` if any lane needs attention.

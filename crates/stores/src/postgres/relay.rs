@@ -13,7 +13,7 @@ use sendoff_core::store::delivery::{DeliveryStore, announce};
 use sendoff_core::store::{
     ActionRequest, Backlog, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant,
     LeaseRequest, OpenSender, OutboxStore, ProgressCheck, PublishFailure, PublishResult, Reading,
-    RelayId, ResumeRequest, ResumeResult, Settled, SlotStatus, Stall,
+    RelayHeartbeat, RelayId, ResumeRequest, ResumeResult, Settled, SlotStatus, Stall,
 };
 use sendoff_core::{Message, Result};
 
@@ -40,6 +40,10 @@ impl OutboxStore for PostgresStore {
             tracing::debug!(%error, "failed to check held messages");
         }
         Ok(grant)
+    }
+
+    async fn heartbeats(&self) -> Result<Vec<RelayHeartbeat>> {
+        lease::heartbeats(&self.leases).await
     }
 
     async fn look(&self, request: &FetchRequest) -> Result<FetchResult> {

@@ -2,7 +2,8 @@
 
 use rusqlite::{Connection, OptionalExtension};
 use sendoff_core::lane::Lane;
-use sendoff_core::store::{Ask, LaneLease, LeaseGrant, LeaseRequest};
+use sendoff_core::store::{Ask, LaneLease, LeaseGrant, LeaseRequest, RelayHeartbeat};
+use sendoff_core::time::Timestamp;
 
 use super::error::Failure;
 use super::file::DatabaseFile;
@@ -67,6 +68,19 @@ pub(super) fn lease(
             relays: usize::try_from(relays).unwrap_or(0),
         })
     })
+}
+
+pub(super) fn heartbeats(tx: &Connection) -> Result<Vec<RelayHeartbeat>, Failure> {
+    let mut statement = tx.prepare_cached(sql::HEARTBEATS)?;
+    let heartbeats = statement.query_map([Session::now(tx)?], |row| {
+        Ok(RelayHeartbeat {
+            relay: row.get(0)?,
+            target: row.get(1)?,
+            until: Timestamp::from_microsecond(row.get(2)?).unwrap_or_default(),
+        })
+    })?;
+
+    Ok(heartbeats.collect::<rusqlite::Result<_>>()?)
 }
 
 fn heartbeat(

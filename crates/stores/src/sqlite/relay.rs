@@ -8,8 +8,8 @@ use sendoff_core::inbox::InboxAdmin;
 use sendoff_core::store::delivery::{DeliveryStore, announce};
 use sendoff_core::store::{
     ActionRequest, Backlog, FetchRequest, FetchResult, HeldRequest, LeaseGrant, LeaseRequest,
-    OutboxStore, ProgressCheck, PublishFailure, PublishResult, Reading, RelayId, ResumeRequest,
-    ResumeResult, Settled, Stall,
+    OutboxStore, ProgressCheck, PublishFailure, PublishResult, Reading, RelayHeartbeat, RelayId,
+    ResumeRequest, ResumeResult, Settled, Stall,
 };
 use sendoff_core::{ErrorKind, Message, PublishError, Result};
 
@@ -57,6 +57,10 @@ impl OutboxStore for SqliteStore {
         self.writes
             .renew("leasing the lane", move |session| lease::lease(session, &request, &cursor))
             .await
+    }
+
+    async fn heartbeats(&self) -> Result<Vec<RelayHeartbeat>> {
+        self.fetches.run("listing relays", |session| session.read(lease::heartbeats)).await
     }
 
     async fn look(&self, request: &FetchRequest) -> Result<FetchResult> {

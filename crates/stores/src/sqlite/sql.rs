@@ -361,6 +361,8 @@ pub(super) const RELAYS_LAPSED_DELETE: &str = "DELETE FROM sendoff_relay WHERE l
 pub(super) const RELAYS_OF_THIS_MACHINE: &str = "SELECT id, pid, pid_started FROM sendoff_relay
     WHERE host = ?1 AND boot_id = ?2 AND id <> ?3";
 
+pub(super) const HEARTBEATS: &str = "SELECT id, target, lease_until FROM sendoff_relay WHERE lease_until > ?1 ORDER BY id LIMIT 1000";
+
 pub(super) const RELAYS_COUNT: &str = "SELECT count(*) FROM sendoff_relay WHERE lease_until > ?1";
 
 pub(super) const LANE: &str =

@@ -12,6 +12,7 @@ use sendoff::{Error, Result};
 use super::origin::Origin;
 use crate::configuration::Configuration;
 use crate::log;
+use crate::store::until_reachable;
 use crate::target::Targets;
 
 /// The settings of either mode.
@@ -67,6 +68,14 @@ impl Runner {
                 Self::RowLocks(Box::new(relay.settings(settings).report(hook).build()?))
             }
         })
+    }
+
+    /// Relays with row locks have no heartbeats to compare.
+    pub(super) async fn check_other_relays(&self) -> Result<(), Error> {
+        match self {
+            Self::Lanes(relay) => until_reachable(|| relay.check_other_relays()).await,
+            Self::RowLocks(_) => Ok(()),
+        }
     }
 
     pub(super) fn mode(&self) -> &'static str {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::admission::Admission;
 use super::config::STORE_BACKOFF;
 use super::control::shutdown::Phase;
 use super::order::Window;
@@ -31,6 +32,7 @@ pub(super) struct Leases {
     failures: u32,
     next: Instant,
     term: Term,
+    admission: Admission,
     /// This relay owns every lane and is releasing none.
     has_all: bool,
     /// Consecutive grants without a lane.
@@ -49,6 +51,7 @@ pub(super) struct Leased {
     /// On the boot clock, before the request was sent.
     asked_at: Duration,
     result: Result<LeaseGrant>,
+    admission: Admission,
 }
 
 impl Leases {
@@ -59,6 +62,7 @@ impl Leases {
             failures: 0,
             next: start,
             term: Term::new(&parts.clock),
+            admission: Admission::default(),
             has_all: false,
             empty_grants: 0,
             relays: 1,
@@ -121,9 +125,15 @@ impl Leases {
             _ => Ask::Share,
         };
         let request = self.request(ask, lanes, |lane| drained.contains(&lane));
-        let (store, asked_at) = (Arc::clone(&self.parts.store), self.parts.clock.since_boot());
+        let asked_at = self.parts.clock.since_boot();
+        let parts = Arc::clone(&self.parts);
+        let mut admission = self.admission.clone();
+
         self.is_renewing = true;
-        Some(async move { Leased { result: store.lease(&request).await, request, asked_at } })
+        Some(async move {
+            let result = admission.lease(&parts, &request).await;
+            Leased { request, asked_at, result, admission }
+        })
     }
 
     /// Releases every drained lane.
@@ -190,12 +200,13 @@ impl Leases {
     /// Returns the number of lanes gained.
     pub(super) fn leased(
         &mut self,
-        Leased { request, asked_at, result }: Leased,
+        Leased { request, asked_at, result, admission }: Leased,
         Tables { lanes, window, .. }: &mut Tables,
         phase: Phase,
         now: Instant,
     ) -> Result<usize> {
         self.is_renewing = false;
+        self.admission = admission;
         // Even a failed call may have released them.
         request.release.iter().for_each(|lease| lanes.remove(lease.lane));
         self.parts.progress.lanes_left(request.release.len() as u64);
@@ -225,7 +236,10 @@ impl Leases {
             if grant.lanes.is_empty() { self.empty_grants.saturating_add(1) } else { 0 };
         let after = if self.parts.is_strict() { 1 } else { STANDBY_AFTER };
         // A worker needs no lanes to run handlers.
-        if self.empty_grants == after && self.parts.subscribers.worker.is_none() {
+        if self.empty_grants == after
+            && self.parts.subscribers.worker.is_none()
+            && !self.admission.is_refused_for_good()
+        {
             self.parts.emit(&Report::StandingBy { lanes: grant.lanes_total });
         }
     }

@@ -1,6 +1,6 @@
 //! The lane relay: one event loop, `engine`, that passes events between six stages.
 //!
-//! 1. `lease` acquires a fair share of the lanes.
+//! 1. `lease` acquires a fair share of the lanes, if `admission` allows it.
 //! 2. `fetch` reads their due rows without locks.
 //! 3. `order` buffers the rows and releases one message or ordered run per key at a time.
 //! 4. `publish` sends them to their targets.
@@ -24,6 +24,7 @@
 //! | refused | store | a result of its key to be settled; it is then fetched again |
 //! | deferred | store | the backlog ahead of it to be fetched, although it is due |
 
+mod admission;
 mod classify;
 mod config;
 mod control;

@@ -5,7 +5,6 @@ use std::time::Duration;
 use super::upgrade;
 use crate::error::Result;
 use crate::message::TopicPattern;
-use crate::relay::Routes;
 use crate::relay::subscribers::listing;
 use crate::store::delivery::{Listing, Peers, Subscribers, TargetsOf};
 use crate::store::{LiveRelay, RelayId};
@@ -105,17 +104,5 @@ pub(in crate::worker) async fn keep_published_topics(
     match registry.presume_published(&setup.own()) {
         Some(records) => setup.deliveries.register(&records, Duration::MAX).await,
         None => Ok(()),
-    }
-}
-
-pub(in crate::worker) fn warn_of_other_targets(setup: &Setup, relays: &[LiveRelay]) {
-    let Some(own) = setup.routes.as_ref().map(Routes::shown_all) else { return };
-    for relay in relays.iter().filter(|one| is_plain(one) && one.target.as_ref() != Some(&own)) {
-        tracing::warn!(
-            event = "targets_differ",
-            relay = relay.id,
-            "a relay has other targets than this worker, and only one of the two publishes each message; \
-             give the worker the same targets, or none"
-        );
     }
 }

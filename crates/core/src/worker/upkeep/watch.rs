@@ -130,9 +130,6 @@ impl<'a> Watch<'a> {
         let role = Role::among(&relays, setup, &registry);
         self.search_quarantines(role, is_due, &registry, peers.workers.into_keys().collect())
             .await?;
-        if is_due {
-            register::warn_of_other_targets(setup, &relays);
-        }
         self.expiry.step(setup).await.unwrap_or_else(|error| setup.store_failed(error));
 
         // The workers that run a relay may be of an earlier release, so one that stands by looks now and then.

@@ -17,6 +17,13 @@ pub(in crate::mysql) fn lock() -> String {
     )
 }
 
+/// The id, target and expiry of each live relay.
+pub(in crate::mysql) fn heartbeats() -> String {
+    format!(
+        "SELECT id, target, lease_until FROM sendoff_relay WHERE lease_until > {NOW} ORDER BY id LIMIT 1000"
+    )
+}
+
 /// Whether the lane `l` is leased. Its expiry may have been written ahead, so the lease also ends with the owner's
 /// heartbeat. A relay that has left has no heartbeat.
 pub(super) fn is_leased() -> String {

@@ -175,6 +175,9 @@ pub(in crate::postgres) const RENEW_HEARTBEAT: &str = concat!(
      RETURNING l.total, o.relays + 1",
 );
 
+/// The id, target and expiry of each live relay.
+pub(in crate::postgres) const HEARTBEATS: &str = "SELECT id, target, lease_until FROM sendoff.relay WHERE lease_until > now() ORDER BY id LIMIT 1000";
+
 /// For each key in relay $1's lanes that has held rows but no blocker, makes the lowest held row
 /// due now. Checks up to $4 keys after lane $2 and key $3. Returns the number of keys checked and
 /// the last one.

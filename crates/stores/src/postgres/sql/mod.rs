@@ -327,8 +327,8 @@ pub(super) use insert::{INSERT_MANY_PLAIN, INSERT_PLAIN};
 #[cfg(feature = "sea-orm-2")]
 pub(super) use insert::{INSERT_ROWS_MAX, insert_rows};
 pub(super) use lease::{
-    LEASE, LEASE_LOCK, RELEASE_ORPHANED_HOLDS, RENEW_HEARTBEAT, SHORTEN_LEASES, SWEEP_COUNTERS,
-    SWEEP_KEYS, SWEEP_RELAYS, end_frozen, lease_lock,
+    HEARTBEATS, LEASE, LEASE_LOCK, RELEASE_ORPHANED_HOLDS, RENEW_HEARTBEAT, SHORTEN_LEASES,
+    SWEEP_COUNTERS, SWEEP_KEYS, SWEEP_RELAYS, end_frozen, lease_lock,
 };
 pub(super) use pause::{HAS_PAUSES, PAUSE, PAUSE_STATUSES, RESUME, RESUME_PARKED};
 pub(super) use retention::{

@@ -11,7 +11,7 @@ use sendoff_core::store::delivery::DeliveryStore;
 use sendoff_core::store::{
     ActionRequest, Backlog, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant,
     LeaseRequest, OpenSender, OutboxStore, ProgressCheck, PublishFailure, PublishResult, ReadRow,
-    Reading, RelayId, ResumeRequest, ResumeResult, Settled, SlotStatus, Stall,
+    Reading, RelayHeartbeat, RelayId, ResumeRequest, ResumeResult, Settled, SlotStatus, Stall,
 };
 use sendoff_core::{Error, ErrorKind, Message, PublishError, Result};
 use tokio::sync::Mutex;
@@ -182,6 +182,10 @@ impl OutboxStore for WalStore {
         let grant = lease(&self.shared, &mut *self.owner.lock().await, request).await;
         self.shared.outbox_changed.store(true, Relaxed);
         grant
+    }
+
+    async fn heartbeats(&self) -> Result<Vec<RelayHeartbeat>> {
+        self.outbox().heartbeats().await
     }
 
     async fn look(&self, request: &FetchRequest) -> Result<FetchResult> {
