@@ -51,6 +51,7 @@ pub use bounds::set_bounds_ceiling;
 pub use claims::batch::{BatchRelay, BatchSettings, DRAIN_PASSES_MAX, Flushed};
 pub use claims::row_locks::{RowLockBuilder, RowLockRelay, RowLockSettings};
 pub use gate::{Gate, GateExclusive, GateHold, RelayGate};
+pub(crate) use lanes::RootReads;
 pub use load::Load;
 pub use once::{Once, OnceEnd};
 pub use policy::{Hold, Override, Policies, Policy, PolicyChange};
@@ -120,6 +121,7 @@ pub(crate) struct Parts {
     pub(crate) tasks: Option<Arc<dyn Publisher>>,
     pub(crate) members: Box<members::Members>,
     pub(crate) subscribers: subscribers::Registry,
+    pub(crate) root_reads: Box<RootReads>,
 }
 
 impl Parts {
@@ -127,6 +129,9 @@ impl Parts {
     pub(crate) fn checked(mut self) -> Result<Self> {
         self.settings.check()?;
         self.policies = Policies::routed(&self.settings, &self.routes)?;
+        if let Some((routes, policies)) = &mut self.root_reads.later_routes {
+            *policies = Policies::routed(&self.settings, routes)?;
+        }
         self.settings = self.settings.bounded_by_hold();
         Ok(self)
     }
@@ -242,6 +247,7 @@ impl<R> RelayBuilder<R> {
             tasks: None,
             members: Box::default(),
             subscribers: subscribers::Registry::default(),
+            root_reads: Box::default(),
         };
         Self(parts, PhantomData)
     }
@@ -289,6 +295,13 @@ impl<R> RelayBuilder<R> {
 }
 
 impl RelayBuilder {
+    /// Sets the routes for when the outbox has subscribers, and so [`RelaySettings::root_rows_max`] is ignored.
+    #[doc(hidden)]
+    pub fn routes_beside_subscribers(mut self, routes: Routes) -> Self {
+        self.0.root_reads.later_routes = Some((routes, self.0.policies.clone()));
+        self
+    }
+
     /// Validates the settings and builds the relay.
     ///
     /// # Errors

@@ -28,7 +28,7 @@ pub struct RelaySettings {
     /// Maximum ready rows in memory per topic root (`acme` in `acme.orders`), plus as many delayed
     /// or retried rows. Keeps one root's backlog from delaying the others; key order then applies
     /// within each root. Ignored unless the store supports it
-    /// ([`crate::store::OutboxStore::reads_roots`]). Default: no limit.
+    /// ([`crate::store::OutboxStore::reads_roots`]) and the outbox has no subscribers. Default: no limit.
     pub root_rows_max: Option<usize>,
     /// Maximum publish results per database write. Default 1,000.
     pub settle_rows_max: usize,

@@ -246,7 +246,12 @@ impl Host {
             }
         }
         let routes = dispatcher::routes(&handlers, time_max, outbox.reads_roots())?;
-        let relay = Relay::routed(Arc::clone(&outbox), routes)
+        let mut relay = Relay::routed(Arc::clone(&outbox), routes);
+        if outbox.reads_roots() && !handlers.is_empty() {
+            let routes = dispatcher::routes(&handlers, time_max, false)?;
+            relay = relay.routes_beside_subscribers(routes);
+        }
+        let relay = relay
             .settings(relay_settings(settings, time_max, handlers.len()))
             .wake(wake.clone())
             .tasks(Arc::new(deadlines::Deadlines::new(&outbox, &steps)))

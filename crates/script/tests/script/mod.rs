@@ -5,6 +5,7 @@ mod amazon;
 mod attacks;
 mod attacks_on_the_host;
 mod barriers;
+mod beside_subscribers;
 mod bucket_suite;
 mod buckets;
 mod csv;

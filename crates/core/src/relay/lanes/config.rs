@@ -49,7 +49,7 @@ impl Parts {
         let settings = &self.settings;
         match settings.root_rows_max {
             _ if self.is_strict() => Reading::Line,
-            Some(rows_max) if self.store.reads_roots() => {
+            Some(rows_max) if self.store.reads_roots() && !self.root_reads.have_ended => {
                 Reading::Roots(Share { rows_max, bytes_max: settings.window_bytes / ROOTS_AT_ONCE })
             }
             _ => Reading::Lanes,

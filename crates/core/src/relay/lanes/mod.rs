@@ -35,6 +35,7 @@ mod lease;
 mod order;
 mod publish;
 mod retry;
+mod roots;
 mod settle;
 mod sink;
 mod tables;
@@ -44,4 +45,4 @@ mod watermark;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use engine::run;
+pub(crate) use roots::{RootReads, run};

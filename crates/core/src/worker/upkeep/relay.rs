@@ -13,7 +13,7 @@ use crate::message::Message;
 use crate::publisher::{PublishError, Publisher};
 use crate::relay::local_worker::{Arrival, LocalWorker};
 use crate::relay::subscribers::{NO_TARGET, Registry};
-use crate::relay::{Parts, Policies, Relay, Routes};
+use crate::relay::{Parts, Policies, Relay, RootReads, Routes};
 use crate::store::delivery::Subscribers;
 use crate::worker::setup::Setup;
 
@@ -53,6 +53,7 @@ fn build(setup: &Setup, subscribers: Registry) -> Result<Relay> {
         tasks: None,
         members: Box::default(),
         subscribers,
+        root_reads: Box::new(RootReads::ended()),
     };
     Ok(Relay { parts: parts.checked()? })
 }

@@ -79,10 +79,7 @@ impl FanOut {
         let Mode::Lanes(settings) = &world.setup.mode else { return };
         let (mut owed, now) = (audit.open(ledger), Instant::now());
         owed.retain(|job| audit.of(*job).seq.is_none() && ledger.messages[job.1].due_at <= now);
-        let is_excused = audit.workers.is_empty()
-            || !world.application().is_gentle
-            // A documented limit: a script host reads only a share of each topic root.
-            || settings.root_rows_max.is_some();
+        let is_excused = audit.workers.is_empty() || !world.application().is_gentle;
         if is_excused || self.owed.is_empty() || !self.owed.iter().all(|job| owed.contains(job)) {
             (self.since, self.owed) = (now, owed);
         } else {

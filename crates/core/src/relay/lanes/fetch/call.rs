@@ -89,6 +89,11 @@ impl Call {
         if !self.request.background {
             self.parts.subscribers.refresh(store, &self.parts.routes, &response).await?;
         }
+
+        if matches!(self.request.reading, Reading::Roots(_)) && self.parts.subscribers.exist() {
+            self.parts.root_reads.must_end.notify_one();
+            return Ok(Some(FetchResult::default()));
+        }
         Ok(Some(response))
     }
 }
