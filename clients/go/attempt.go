@@ -231,7 +231,12 @@ func (a *attempt[Tx]) call(ctx context.Context, tx Tx, message *claimed) error {
 		defer func() { d.result = nil }() // The message has already failed.
 		return a.subscription.giveUp(ctx, tx, d, *message.GiveUp)
 	}
-	return wrap(ctx, "Around", a.run.worker.config.Around, d, handler)
+	err := wrap(ctx, "Around", a.run.worker.config.Around, d, handler)
+
+	if d.isResultDropped {
+		a.logger.WarnContext(ctx, "sendoff: a handler's result is not JSON, or is too large, so it is not stored", "subscriber", d.Subscriber, "id", d.ID)
+	}
+	return err
 }
 
 type (

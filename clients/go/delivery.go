@@ -21,8 +21,9 @@ type Delivery struct {
 	Attempt     int  // One more than the attempts that have failed.
 	LastAttempt bool `json:"last_attempt"` // Whether a failure quarantines the message.
 
-	sentAt time.Time
-	result []byte
+	sentAt          time.Time
+	result          []byte
+	isResultDropped bool
 }
 
 // GiveUp tells why a message was quarantined.
@@ -83,10 +84,14 @@ func needsNoBody(target any) bool {
 
 // SetResult gives the message a small JSON result, which commits with a worker's handler. Call it before Worker.Complete.
 // Client.MessageDetails has the result for as long as the outcome is kept, and so does a batch's member.
+//
+// A value that is not JSON, or is larger than about 8 KiB, is logged and dropped. The message then has no result.
+// The error is always nil, so a handler that has done its work can return it.
 func (d *Delivery) SetResult(value any) error {
 	success, err := succeeded(value)
-	if err == nil {
-		d.result = success.Result
+	d.result, d.isResultDropped = success.Result, err != nil
+	if d.isResultDropped {
+		d.result = nil
 	}
-	return err
+	return nil
 }

@@ -176,6 +176,27 @@ func TestTrackingFilterVectors(t *testing.T) {
 	}
 }
 
+func TestAResultThatCannotBeStoredDoesNotFailItsHandler(t *testing.T) {
+	on(t, mainDrivers, dropsResults, dropsResults)
+}
+
+func dropsResults[Tx any](a *app[Tx]) {
+	results := map[string]any{"large": make([]int, 8192), "function": func() {}}
+	worker := a.worker(sendoff.WorkerConfig{})
+	sendoff.Subscribe(worker, subscriber(sendoff.Subscriber{AttemptsMax: 1}), func(_ context.Context, _ Tx, d *sendoff.Delivery, id string) error {
+		return errors.Join(d.SetResult("earlier"), d.SetResult(results[id]))
+	})
+
+	a.send("large", "function")
+	a.start(worker)
+	a.settle()
+
+	for id := range results {
+		equal(a.T, string(a.awaitState(id, sendoff.MessageHandled).Result), "null")
+	}
+	contains(a.T, a.logged(), "so it is not stored")
+}
+
 func TestTrackingKeepsResultsAndTimes(t *testing.T) { on(t, allDrivers, keepsResults, keepsResults) }
 
 func keepsResults[Tx any](a *app[Tx]) {

@@ -52,8 +52,6 @@ def test_a_batch_grows_nests_and_finishes_with_its_failures(shop, drains):
             raise sendoff.Reject("never")
 
     async def call(_, __, context):
-        with pytest.raises(sendoff.InvalidInput):
-            context.set_result("x" * 8192)
         context.set_result(7)
 
     async def finish(db, _, __):

@@ -89,6 +89,24 @@ def test_names_and_results_do_not_depend_on_the_connections_character_set(driver
     assert (listed.id, listed.topic, listed.key, listed.result) == (text, text, text, text)
 
 
+@pytest.mark.parametrize("driver", drivers.PLAIN[2:], ids=["sqlite3"])
+@pytest.mark.parametrize("result", ["x" * 8192, object(), float("nan")], ids=["large", "object", "nan"])
+def test_a_result_that_cannot_be_stored_does_not_fail_its_handler(connection, result, caplog):
+    def export(_, __, context):
+        context.set_result("earlier")
+        context.set_result(result)
+
+    worker = sendoff.Worker(pytest.fail)
+    worker.subscribe("export", "files", export)
+    with connection:
+        sendoff.send(connection, "files", id="1")
+        worker.drain(connection)
+
+    details = sendoff.message_details(connection, "1")
+    assert (details.state, details.result) == ("handled", None)
+    assert "is not stored" in caplog.text
+
+
 @each_driver
 def test_pages_and_counts_take_filters(shop, connect):
     async def export(_, message, __):

@@ -34,7 +34,9 @@ describe("batches", { concurrency: 3 }, () => {
             return record("rows", () => steps[message.id]?.(tx as Connection, batch!))(tx as Connection, message);
           }, { attemptsMax: 1 })
           .subscribe("calls", "call", (_, __, { setResult }) => {
-            assert.throws(() => setResult("x".repeat(8192)), { code: "too_large" });
+            // These are dropped, and do not fail the handler.
+            setResult("x".repeat(8192));
+            setResult({ toJSON: () => assert.fail("not JSON") });
             setResult(7);
           }, { transaction: false })
           .subscribe("report", "done", record("report"))[mode]();

@@ -90,6 +90,9 @@ fn subscriber(calls: &Calls) -> Subscriber {
                 delivery.aborted().await;
             }
             delivery.set_result(Json::parse(delivery.sent_at.as_microsecond().to_string())?)?;
+            if id == "large" {
+                delivery.set_result(Json::parse(format!("{:?}", "x".repeat(8192)))?)?;
+            }
 
             match id {
                 "fails" | "waits-and-fails" => Err(HandlerError::retry("stopped")),
@@ -191,6 +194,19 @@ async fn an_unfinished_message_is_skipped_and_frees_its_key<S: Aborting>() {
 
     calls.lock().unwrap().sort();
     assert_eq!(*calls.lock().unwrap(), ["fails", "freed", "last", "rejects", "rolled-back"]);
+}
+
+async fn a_result_that_is_too_large_does_not_fail_its_handler<S: Aborting>() {
+    let (_database, store) = migrated::<S>().await;
+    let calls = Calls::default();
+    send(&store, "large", "large").await;
+
+    let check = async {
+        assert!(reaches(&store, "large", HandlingState::Handled).await.result.is_none());
+    };
+    worker(&store, &[subscriber(&calls)]).run(check).await;
+
+    assert_eq!(*calls.lock().unwrap(), ["large"]);
 }
 
 async fn a_running_handler_gets_its_signal<S: Aborting>() {
@@ -472,6 +488,7 @@ async fn a_quarantined_message_expires_and_frees_its_key<S: Aborting>() {
 
 on_each_database!(
     an_unfinished_message_is_skipped_and_frees_its_key,
+    a_result_that_is_too_large_does_not_fail_its_handler,
     a_running_handler_gets_its_signal,
     an_abort_does_not_end_its_subscribers_pause,
     an_id_that_is_used_again_is_another_message,

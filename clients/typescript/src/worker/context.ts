@@ -17,6 +17,7 @@ export interface MemberContext {
   readonly batch: string | undefined;
   /**
    * Sets the message's result, a small JSON value that counts if this attempt succeeds. `onGiveUp` cannot set one.
+   * A value that is not JSON, or is larger than about 8 KiB, is logged and dropped. The message then has no result.
    *
    * With `transaction: false`, call `context.setResult` before `context.transaction` ends.
    */

@@ -71,7 +71,7 @@ async function wrap(option: string, hook: (run: Step) => unknown, work: Step): P
 
 async function callAll(handling: Handling, spans: Map<Delivery, AttemptSpan>): Promise<void> {
   const { subscriber, driver, contexts } = handling;
-  const results = new Results(driver.dialect, subscriber.name, handling.results);
+  const results = new Results(driver.dialect, subscriber, handling.results);
   function contextOf(message: Delivery): AttemptContext {
     const given = contexts.get(message)!;
     return Object.assign(given, results.context(message, given.reason !== undefined));

@@ -9,15 +9,16 @@ import { BATCH_HEADER } from "../message.js";
 import { bindText, execute, qualified, run } from "../operation.js";
 import { toJson } from "../validate.js";
 import type { MemberContext } from "./context.js";
+import type { Subscriber } from "./subscriber.js";
 
 export class Results {
   isCommitted = false;
   readonly #json = new Map<Delivery, string>();
   readonly #dialect: Dialect;
-  readonly #subscriber: string;
+  readonly #subscriber: Subscriber;
   readonly #accepted: Map<Delivery, string>;
 
-  constructor(dialect: Dialect, subscriber: string, accepted: Map<Delivery, string>) {
+  constructor(dialect: Dialect, subscriber: Subscriber, accepted: Map<Delivery, string>) {
     this.#dialect = dialect;
     this.#subscriber = subscriber;
     this.#accepted = accepted;
@@ -31,8 +32,17 @@ export class Results {
     const batch = message.headers[BATCH_HEADER];
     const setResult = (result: unknown = null): void => {
       if (this.isCommitted) throw invalid("set the result before the handler's transaction ends");
-      toOutcome(this.#dialect, true, undefined, result);
-      if (!isGivingUp) this.#json.set(message, toJson("the result", result));
+      if (isGivingUp) return;
+
+      try {
+        toOutcome(this.#dialect, true, undefined, result);
+        this.#json.set(message, toJson("the result", result));
+      } catch {
+        // The handler may have done its work, so it must not fail over this.
+        this.#json.delete(message);
+        const { name, log } = this.#subscriber;
+        log("warn", `subscriber ${name}: the result of message ${JSON.stringify(message.id)} is not JSON, or is too large, so it is not stored`);
+      }
     };
     return { batch, setResult };
   }
@@ -51,7 +61,7 @@ export class Results {
     if (json === undefined || !message.headers[BATCH_HEADER]) return undefined;
     return run(tx as Connection, (dialect) => {
       const row = `INTO ${qualified(dialect, "barrier_result")} VALUES (?, ?, ?, ?)`;
-      const values = [message.headers[BATCH_HEADER]!, message.id, this.#subscriber, json].map((text) => bindText(dialect, text));
+      const values = [message.headers[BATCH_HEADER]!, message.id, this.#subscriber.name, json].map((text) => bindText(dialect, text));
       return execute(dialect === "postgres" ? `INSERT ${row} ON CONFLICT DO NOTHING` : `REPLACE ${row}`, values);
     });
   }

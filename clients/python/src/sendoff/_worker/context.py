@@ -10,6 +10,7 @@ from typing import Any
 
 from .. import _outcome, _spans
 from .._errors import InvalidInput, Reject, verdict
+from .._log import log
 from .._message import BATCH_HEADER, Message
 from .._sockets import Server
 
@@ -47,10 +48,26 @@ class Context:
 
         `message_details` has it for as long as the outcome is kept, and so does a batch's member.
 
-        It raises `InvalidInput` for a value that is not JSON, or is larger than a member's result may be.
+        A value that is not JSON, or is larger than about 8 KiB, is logged and dropped. The message then has no result.
         """
+        self._check_uncommitted()
+
+        try:
+            self._store_result(result)
+        except Exception:  # noqa: BLE001
+            self._result = None
+            log.warning(
+                "subscriber %s: the result of message %r is not JSON, or is too large, so it is not stored",
+                *(self.subscriber, self.message.id),
+            )
+
+    def _check_uncommitted(self) -> None:
         if self._has_committed:
             raise InvalidInput("set the result before the handler's transaction ends")
+
+    def _store_result(self, result: object) -> None:
+        """Raises if the result cannot be stored."""
+        self._check_uncommitted()
         _outcome.success(None, result)
         if self.reason is None:
             self._result = _outcome.checked_json("result", result).decode()

@@ -76,7 +76,7 @@ def _keep(context: Context, call: Call, outcome: dict[str, object]) -> bool:
     """Returns whether the outcome fits. The arguments give way to it."""
     for kept in (call, replace(call, args=[], kwargs={})):
         with suppress(InvalidInput):
-            context.set_result(vars(kept) | outcome)
+            context._store_result(vars(kept) | outcome)
             return True
     return False
 

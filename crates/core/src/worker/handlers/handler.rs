@@ -115,11 +115,23 @@ impl Delivery {
     ///
     /// [`message_details`](crate::worker::message_details) has it for as long as the outcome is kept, and so does a batch's member.
     ///
+    /// A result that exceeds the limits of a member's outcome is logged and dropped, and the message then has none.
+    ///
     /// # Errors
-    /// A refusal if it exceeds the limits of a member's outcome.
+    /// None, because a handler that has done its work must not fail over its result.
     pub fn set_result(&self, result: Json) -> barrier::Answer<()> {
         let text = result.as_str().to_owned();
-        barrier::Outcome::ok().with_result(result).encode()?;
+
+        if barrier::Outcome::ok().with_result(result).encode().is_err() {
+            drop((self.claim.take_result(), self.claim.take_delivery_result()));
+            tracing::warn!(
+                event = "result_dropped",
+                subscriber = self.subscriber,
+                id = self.message.id(),
+                "the handler's result is too large, so it was not stored"
+            );
+            return Ok(());
+        }
 
         if let Some(member) = self.member.as_deref().cloned() {
             self.claim.set_result(MemberResult::new(member, &self.subscriber, text.clone()));

@@ -1,5 +1,6 @@
 package sendoff;
 
+import static java.lang.System.Logger.Level.WARNING;
 import static sendoff.Json.field;
 
 import java.sql.Connection;
@@ -84,11 +85,22 @@ public final class Delivery {
     /**
      * Sets the message's result, which commits with this attempt.
      * {@link Sendoff#messageDetails} has it for as long as the outcome is kept, and so does a batch's member.
+     *
+     * <p>Text that is not JSON, or is larger than about 8 KiB, is logged and dropped. The message then has no result.
      */
     public void setResult(String json) {
         Check.that(!owner.isCommitted(), "set the result before the handler's transaction ends");
-        Object checked = new Outcome(true, null, json).fields().get("result");
-        if (giveUp() == null) result = checked == null ? "null" : Json.write(checked);
+        if (giveUp() != null) return;
+
+        try {
+            Object checked = new Outcome(true, null, json).fields().get("result");
+            result = checked == null ? "null" : Json.write(checked);
+        } catch (SendoffException refusal) {
+            // The handler may have done its work, so it must not fail over this.
+            result = null;
+            Sendoff.LOG.log(WARNING, "the result of " + subscriber() + " for " + message
+                + " is not JSON, or is too large, so it is not stored");
+        }
     }
 
     long seq() {

@@ -138,6 +138,22 @@ abstract class TrackingSuite extends WorkerFixture {
     }
 
     @Test
+    void aResultThatCannotBeStoredDoesNotFailItsHandler() throws Exception {
+        worker.subscribe("test", "jobs", delivery -> {
+            setResult(delivery);
+            delivery.setResult(delivery.message().id().equals("large") ? '"' + "x".repeat(8192) + '"' : "{");
+        }).attemptsMax(1);
+
+        commitAll(job("large"), job("broken"));
+        worker.start();
+
+        for (String id : List.of("large", "broken")) {
+            awaitState(id, "handled");
+            assertNull(sendoff.messageDetails(id).orElseThrow().subscribers().getFirst().result());
+        }
+    }
+
+    @Test
     void resultsAndTimesAreKept() throws Exception {
         worker.subscribe("test", "jobs", TrackingSuite::setResult);
         worker.subscribe("call", "jobs", delivery -> {
