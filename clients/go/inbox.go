@@ -3,8 +3,6 @@ package sendoff
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
-	"database/sql"
 	"errors"
 	"fmt"
 	"strconv"
@@ -43,53 +41,16 @@ func (c *Client[Tx]) handle(ctx context.Context, consumer, source, id, topic str
 	return err
 }
 
-// admitGuarded calls the handler of a new message on MySQL and SQLite, which cannot refuse a commit. So the inbox row
-// has another name meanwhile, and an early commit does not mark the message as applied.
-func (t *transaction[Tx]) admitGuarded(ctx context.Context, db driver.Executor, d *Delivery, call func() error) error {
-	const savepoint = "SAVEPOINT sendoff_handler"
-	onConflict, begin := "ON CONFLICT (consumer, source, id) DO NOTHING", []string{savepoint}
-	if t.dialect == driver.MySQL {
+// record adds a message's inbox row on MySQL and SQLite, and reports whether it is new.
+func (s *store) record(ctx context.Context, db driver.Executor, consumer string, d *Delivery) (bool, error) {
+	onConflict := "ON CONFLICT (consumer, source, id) DO NOTHING"
+	if s.dialect == driver.MySQL {
 		// The update must change the row: with clientFoundRows, an unchanged one counts as 1, like a new one.
-		onConflict, begin = "ON DUPLICATE KEY UPDATE handled_at = handled_at + 1", []string{"BEGIN"}
-		if t.isolation != sql.LevelDefault {
-			begin = []string{"COMMIT", "SET TRANSACTION ISOLATION LEVEL " + t.isolation.String(), "BEGIN"}
-		}
+		onConflict = "ON DUPLICATE KEY UPDATE handled_at = handled_at + 1"
 	}
-	count, err := db.Exec(ctx, "INSERT INTO sendoff_inbox (consumer, source, id) VALUES (?, ?, ?) "+onConflict, t.consumer, d.Source, d.ID)
-	if err != nil || count != 1 {
-		return err
-	}
-	rename := func(from, to string) error {
-		count, err := db.Exec(ctx, "UPDATE sendoff_inbox SET consumer = ?"+whereKey, to, from, d.Source, d.ID)
-		if err == nil && count != 1 {
-			return ErrTxEnded
-		}
-		return err
-	}
-	alias := "_running." + rand.Text()
-	if err := rename(t.consumer, alias); err != nil {
-		return err
-	}
-	if _, err := db.Exec(ctx, savepoint); err != nil {
-		return err
-	}
-	if err := call(); err != nil {
-		return err
-	}
-	if err := rename(alias, t.consumer); err != nil {
-		return err
-	}
-	if _, err := db.Exec(ctx, "RELEASE "+savepoint); err == nil {
-		return nil
-	}
-	// The rest of a batch needs a transaction, as does SQLite's COMMIT.
-	for _, statement := range begin {
-		if _, err := db.Exec(ctx, statement); err != nil {
-			return err
-		}
-	}
-	t.logger.WarnContext(ctx, "sendoff: a handler committed, so a retry would repeat its work", "consumer", t.consumer, "id", d.ID)
-	return nil
+
+	count, err := db.Exec(ctx, "INSERT INTO sendoff_inbox (consumer, source, id) VALUES (?, ?, ?) "+onConflict, consumer, d.Source, d.ID)
+	return count == 1, err
 }
 
 // sweep now and then deletes expired inbox rows, because no relay may be running. On SQLite, a trigger deletes them.

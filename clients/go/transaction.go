@@ -85,6 +85,12 @@ func (t *transaction[Tx]) runOn(ctx context.Context, session driver.Session[Tx],
 	if err != nil {
 		return err
 	}
+	defer func() {
+		if err != nil && t.dialect == driver.Postgres && t.called.Load() && !session.SeesOpenTx() {
+			err = t.explainFailure(ctx, tx, err)
+		}
+	}()
+
 	for i, message := range t.messages {
 		call := func() error {
 			t.called.Store(true)
@@ -98,7 +104,7 @@ func (t *transaction[Tx]) runOn(ctx context.Context, session driver.Session[Tx],
 		}
 		switch {
 		case t.dialect != driver.Postgres:
-			err = t.admitGuarded(ctx, session, &message.Delivery, call)
+			err = t.admitGuarded(ctx, session, tx, &message.Delivery, call)
 		case added[i] == '1':
 			// After one handler's ROLLBACK, the next one's writes would commit by themselves.
 			if t.called.Load() && !session.SeesOpenTx() {

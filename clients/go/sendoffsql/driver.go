@@ -54,7 +54,8 @@ func (d sqlDriver) Acquire(ctx context.Context) (driver.Session[*sql.Tx], error)
 	}
 	s := &session{db: d.db, conn: conn}
 	if d.dialect == driver.MySQL {
-		if err := conn.QueryRowContext(ctx, "SELECT CONNECTION_ID(), "+mysqlServer).Scan(&s.mysqlID, &s.mysqlServer); err != nil {
+		row := conn.QueryRowContext(ctx, "SELECT CONNECTION_ID(), @@autocommit + 0, "+mysqlServer)
+		if err := row.Scan(&s.mysqlID, &s.suspendsAutocommit, &s.mysqlServer); err != nil {
 			_ = conn.Close()
 			return nil, err
 		}

@@ -24,6 +24,8 @@ type session struct {
 	committed   bool
 	mysqlID     int64
 	mysqlServer string
+	// In autocommit mode, MySQL would commit each statement by itself after a deadlock that the handler has caught.
+	suspendsAutocommit bool
 }
 
 // endedByHandler reports a call of the transaction's Commit or Rollback. The session then goes on with
@@ -49,6 +51,12 @@ func (s *session) Query(ctx context.Context, query string, args ...any) ([][]str
 }
 
 func (s *session) Begin(ctx context.Context, isolation sql.IsolationLevel, opening []driver.Statement) (_ *sql.Tx, value string, err error) {
+	if s.suspendsAutocommit {
+		if _, err := s.conn.ExecContext(ctx, "SET autocommit = 0"); err != nil {
+			return nil, "", err
+		}
+	}
+
 	if s.tx, err = s.conn.BeginTx(ctx, &sql.TxOptions{Isolation: isolation}); err != nil {
 		return nil, "", err
 	}
@@ -87,6 +95,9 @@ func (s *session) Abort() {
 	if s.mysqlID != 0 {
 		_ = s.killStatement() // Without it, the locks last until the statement ends.
 	}
+	if s.suspendsAutocommit {
+		s.drop()
+	}
 	_ = s.conn.Close()
 }
 
@@ -111,11 +122,19 @@ func (s *session) Discard() {
 	if s.tx != nil {
 		_ = s.tx.Rollback()
 	}
+	s.drop()
+}
+
+// drop has the pool close the connection.
+func (s *session) drop() {
 	_ = s.conn.Raw(func(any) error { return sqldriver.ErrBadConn })
 }
 
 func (s *session) Release(ctx context.Context) bool {
 	defer s.conn.Close()
+	if s.suspendsAutocommit {
+		return !s.resumeAutocommit(ctx) && !s.committed
+	}
 	if s.committed {
 		return false
 	}
@@ -129,4 +148,23 @@ func (s *session) Release(ctx context.Context) bool {
 	}
 	_, err := s.conn.ExecContext(ctx, "SELECT 1")
 	return err != nil
+}
+
+// resumeAutocommit drops the connection if it fails, because the next user's writes would not commit.
+func (s *session) resumeAutocommit(ctx context.Context) (succeeded bool) {
+	var err error
+	if !s.committed && s.tx != nil {
+		// The change of mode would commit what is open.
+		if err = s.tx.Rollback(); errors.Is(err, sql.ErrTxDone) {
+			_, err = s.conn.ExecContext(ctx, "ROLLBACK")
+		}
+	}
+	if err == nil {
+		_, err = s.conn.ExecContext(ctx, "SET autocommit = 1")
+	}
+
+	if err != nil {
+		s.drop()
+	}
+	return err == nil
 }

@@ -24,8 +24,22 @@ import (
 
 // handlerCase is an entry of clients/handler-cases.json.
 type handlerCase struct {
-	Name, First        string
-	Needs, Steps, Rows []string
+	Name, First, Retry        string
+	Needs, Steps, Rows, Alone []string
+}
+
+// forDriver gives the case its other outcome if the driver lets a write commit by itself after the case's rollback.
+func forDriver[Tx any](a *app[Tx], c handlerCase) handlerCase {
+	_, isPgx := any(a).(*app[pgx.Tx])
+	if c.Alone == nil || isPgx || a.kind == "mysql" || slices.Contains(c.Steps, "rollback") {
+		return c
+	}
+
+	c.Retry, c.Rows = "rejected", c.Alone
+	if a.kind == "postgres" {
+		c.First = "rejected"
+	}
+	return c
 }
 
 func (c handlerCase) appliesTo(driver string, isWorker, isGORM bool) bool {
@@ -89,6 +103,7 @@ func TestGORMCases(t *testing.T) {
 }
 
 func throughHandle[Tx any](a *app[Tx], c handlerCase) {
+	c = forDriver(a, c)
 	deliver := func(timeout time.Duration, outlasting func(), steps ...string) error {
 		ctx, cancel := context.WithTimeout(a.ctx, timeout)
 		defer cancel()
@@ -100,7 +115,9 @@ func throughHandle[Tx any](a *app[Tx], c handlerCase) {
 		mayRetry <- struct{}{}
 	}()
 	receive(a.T, mayRetry)
-	if c.First == "failed" {
+	if c.First == "failed" && c.Retry == "rejected" {
+		is(a.T, deliver(patience, nil, "write retry"), sendoff.ErrRejected)
+	} else if c.First == "failed" {
 		is(a.T, deliver(patience, nil, "write retry"), nil)
 	}
 	err, outcome := receive(a.T, first), "failed"
@@ -114,6 +131,7 @@ func throughHandle[Tx any](a *app[Tx], c handlerCase) {
 }
 
 func throughWorker[Tx any](a *app[Tx], c handlerCase) {
+	c = forDriver(a, c)
 	options, ids := sendoff.Subscriber{Timeout: c.timeout()}, []string{"m"}
 	isBatch := slices.Contains(c.Needs, "batches")
 	if isBatch {
@@ -173,17 +191,23 @@ func throughWorker[Tx any](a *app[Tx], c handlerCase) {
 	equal(a.T, firstSpan.Load().errorType != "", c.First == "failed" || c.First == "rejected")
 	// If the message came first in its batch and failed, it ran once more, alone.
 	equal(a.T, isBatch && !shared.Load() && calls.Load() < 3, false)
-	equal(a.T, len(a.quarantined()) == 1, want == "rejected")
+	equal(a.T, len(a.quarantined()) == 1, want == "rejected" || c.Retry == "rejected")
 	a.checkAfter(c)
 }
 
 func (a *app[Tx]) checkAfter(c handlerCase) {
 	ctx, cancel := context.WithTimeout(a.ctx, patience)
 	defer cancel()
-	if c.First != "rejected" {
+	if c.First != "rejected" && c.Retry != "rejected" {
 		is(a.T, a.client.Handle(ctx, "test", "shop", "m", func(context.Context, Tx) error { return errors.New("called again") }), nil)
 	}
 	equal(a.T, a.effects(), c.Rows)
+	if a.kind == "mysql" {
+		a.do(func(tx Tx) error {
+			equal(a.T, must(a.value(tx, "SELECT @@autocommit + 0")), 1)
+			return nil
+		})
+	}
 	is(a.T, errorOf(a.observer.ExecContext(ctx, "DROP TABLE effects")), nil) // Waits for any transaction that is left.
 	equal(a.T, eventually(func() bool { return a.inUse() == 0 }), true)
 }

@@ -62,6 +62,22 @@ def applies(case, driver, entry):
     return all(needs) and ("take 6 s" not in case["steps"] or (drivers.FULL and entry != "drain"))
 
 
+def for_driver(case, driver):
+    """Gives the case its other outcome if the driver lets a write commit by itself after the case's rollback."""
+    if "rollback" in case["steps"]:
+        writes_alone = isinstance(driver, drivers.Asyncpg)
+    elif driver.dialect == "postgres":
+        writes_alone = "asyncpg" in driver.name or "psycopg2" in driver.name
+    else:
+        # Python's default mode begins a transaction before each write.
+        writes_alone = driver.dialect == "sqlite" and isinstance(driver, drivers.Django)
+
+    if "alone" not in case or not writes_alone:
+        return case
+    first = "rejected" if driver.dialect == "postgres" else "failed"
+    return case | {"first": first, "retry": "rejected", "rows": case["alone"]}
+
+
 @contextmanager
 def other_transaction():
     other = drivers.Django("django", "sqlite")
@@ -191,7 +207,9 @@ class Run:
     def send(self, *names):
         self.store.query("BEGIN")
         for name in names:
-            sendoff.send(self.store.connection, self.name, id=self.name + name, json=name, key=self.name)
+            # A quarantined message blocks its key.
+            key = None if self.case.get("retry") == "rejected" else self.name
+            sendoff.send(self.store.connection, self.name, id=self.name + name, json=name, key=key)
         self.store.query("COMMIT")
 
     def post(self):
@@ -215,7 +233,9 @@ class Run:
         assert (self.unknown, self.outcomes[0]) == ([], self.case["first"])
         if "lose every connection" in self.case["steps"]:
             self.app.drop_dead_connections()
-        if self.case["first"] != "rejected":
+        if self.case.get("retry") == "rejected":
+            assert self.outcomes[-1] == "rejected"
+        elif self.case["first"] != "rejected":
             calls = self.calls
             assert (self.outcomes[-1], self.post(), self.calls) == ("applied", "applied", calls)
         assert sorted(name for (name,) in self.store.query("SELECT name FROM written")) == self.case["rows"]
@@ -309,7 +329,8 @@ def test_the_table(driver, store, app, monkeypatch, subtests, spans):
     entries = {"webhook": run_webhook, "drain": run_drain, "worker": run_worker}
     for entry in entries if drivers.FULL else ["webhook" if driver.dialect == "sqlite" else "worker"]:
         chosen = {f"{entry}{n}": case for n, case in enumerate(CASES) if applies(case, driver, entry)}
-        runs, worker = {name: Run(name, case, app, store) for name, case in chosen.items()}, app.worker(store.url)
+        runs = {name: Run(name, for_driver(case, driver), app, store) for name, case in chosen.items()}
+        worker = app.worker(store.url)
         for name, run in runs.items():
             options = {"timeout": timedelta(seconds=2)} if "timeout" in run.case["needs"] else {}
             if "serializable" in run.case["needs"]:

@@ -101,18 +101,42 @@ def test_postgres_refuses_a_commit_statement(driver, store, autocommit):
 
 @modes
 @only(lambda driver: driver.dialect != "postgres")
-def test_a_commit_that_cannot_be_deferred_is_logged_and_loses_nothing(driver, store, autocommit, caplog):
+def test_a_commit_that_cannot_be_deferred_is_not_repeated(driver, store, autocommit, caplog):
     request, commit = delivery("t"), "ALTER TABLE effects COMMENT ''" if driver.dialect == "mysql" else "COMMIT"
     # Without a transaction, sqlite3 can raise an error of its own as it rolls back.
     with pytest.raises((ZeroDivisionError, sqlite3.OperationalError)):
         handler(driver, store, 1, commit, ZeroDivisionError, autocommit=autocommit)(*request)
-    assert "a retry would repeat" in caplog.text
+    assert [handler(driver, store, 1, autocommit=autocommit)(*request) for _ in range(2)] == [422, 422]
+    assert "may have committed some of its writes" in caplog.text
+
     for steps in ((2, commit, 3), (4, commit, 5, "commit", 6)):
-        caplog.clear()
-        assert [handler(driver, store, *steps, autocommit=autocommit)(*request) for _ in range(2)] == [204, 204]
-        assert "a crash there" in caplog.text
         request = delivery("t")
+        assert [handler(driver, store, *steps, autocommit=autocommit)(*request) for _ in range(2)] == [204, 204]
     assert effects(store) == [1, 2, 3, 4, 5, 6]
+
+
+@modes
+def test_a_write_after_a_rollback_statement_is_not_repeated(driver, store, autocommit):
+    request = delivery("t")
+    for steps in ((1, "ROLLBACK", 2, ZeroDivisionError), (2,)):
+        with suppress(ZeroDivisionError, sqlite3.OperationalError):
+            # A sender does not retry a rejection.
+            if handler(driver, store, *steps, autocommit=autocommit)(*request) == 422:
+                break
+
+    assert effects(store) == [2]
+
+
+@only(lambda driver: driver.name == "pymysql")
+def test_a_mysql_connection_returns_to_autocommit_mode(driver, connect, store):
+    connection = connect(autocommit=True)
+
+    def reject(*_):
+        raise sendoff.Reject
+
+    for apply, status in ((lambda *_: None, 204), (reject, 422)):
+        assert sendoff.handler("billing", lambda: nullcontext(connection))(apply)(*delivery("t")) == status
+        assert connection.get_autocommit()
 
 
 @only(lambda driver: driver.name == "pymysql")

@@ -5,7 +5,7 @@ import { checkClaims, keepResults } from "./claim.js";
 import type { Connection, SyncConnection } from "./connection.js";
 import type { Delivery } from "./delivery.js";
 import { driverFor } from "./drivers/detect.js";
-import type { Driver } from "./drivers/driver.js";
+import { type Driver, ended } from "./drivers/driver.js";
 import { invalid } from "./errors.js";
 import { checkCursor, Guard } from "./guard.js";
 import { type InboxKey, record, recordAll } from "./inbox.js";
@@ -65,8 +65,14 @@ export async function applyOnce(driver: Driver, { database, consumer, deliveries
       for (const delivery of deliveries) {
         const guard = run(tx as SyncConnection, () => admitGuarded(driver, keyOf(delivery)));
         if (!guard) continue;
-        checkSyncResult(call(tx, delivery));
-        run(tx as SyncConnection, () => guard.finish(supervisor.log));
+
+        try {
+          checkSyncResult(call(tx, delivery));
+          run(tx as SyncConnection, () => guard.finish());
+        } catch (error) {
+          run(tx as SyncConnection, () => guard.fail(error));
+          throw error;
+        }
       }
       run(tx as SyncConnection, (dialect) => checkClaims(dialect, supervisor.claims));
       run(tx as SyncConnection, (dialect) => keepResults(dialect, supervisor.results()));
@@ -86,8 +92,16 @@ export async function applyOnce(driver: Driver, { database, consumer, deliveries
     for (const delivery of deliveries) {
       const guard = await run(tx, () => admitGuarded(driver, keyOf(delivery)));
       if (!guard) continue;
-      await callAsync(tx, delivery);
-      await run(tx, () => guard.finish(supervisor.log));
+
+      try {
+        await callAsync(tx, delivery);
+        await run(tx, () => guard.finish());
+      } catch (error) {
+        supervisor.checkRunning();
+        // A handle that has ended has refused the handler's later writes.
+        if (!ended.has(tx)) await supervisor.afterFailure(tx, () => guard.fail(error));
+        throw error;
+      }
     }
   });
   return committed;

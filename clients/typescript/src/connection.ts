@@ -44,8 +44,7 @@ export type SyncConnection = { pragma: Method; inTransaction: boolean } | { run(
  *   transaction. A late write joins that transaction. This does not apply to a handler's `tx`.
  * - The transaction was a savepoint that has been rolled back. A late write joins the outer transaction.
  * - On MySQL, a deadlock rolled back a transaction of Knex, Kysely, Prisma or `Bun.SQL`. They do not know, so a later
- *   write may commit alone. In a handler this applies only to Kysely, Prisma and `Bun.SQL`: there, let a deadlock's
- *   error propagate.
+ *   write may commit alone. A handler's write is never repeated for that: it is refused, or its message is quarantined.
  * - mysql2 before 3.25 cannot tell whether a connection is in a transaction.
  *
  * ## Commits inside a handler
@@ -58,7 +57,8 @@ export type SyncConnection = { pragma: Method; inTransaction: boolean } | { run(
  * - With TypeORM, the query runner's `commitTransaction()` and `release()` do nothing. `rollbackTransaction()` fails
  *   the delivery. A nested transaction commits or rolls back its own savepoint.
  *
- * Any other commit is not deferred.
+ * Any other commit is not deferred. PostgreSQL refuses it. On the other databases, a message that fails after such a
+ * commit is quarantined instead of retried.
  */
 export type Connection =
   | SyncConnection

@@ -1,12 +1,11 @@
-// Notices a transaction that ends inside a handler, as by a COMMIT statement, DDL on MySQL or an ignored deadlock.
+// Keeps a retry from repeating writes if a transaction ends inside a handler, as by COMMIT, ROLLBACK, MySQL's DDL or a deadlock.
 
-import { randomBytes } from "node:crypto";
+import { inspect } from "node:util";
 import { checkClaims, type Claim, claimLost, isClaimLost } from "./claim.js";
 import type { Driver } from "./drivers/driver.js";
 import { COMMIT_REFUSED } from "./drivers/session.js";
-import { NotInTransaction } from "./errors.js";
-import { bind, type InboxKey, WHERE_KEY } from "./inbox.js";
-import type { Log } from "./log.js";
+import { NotInTransaction, Reject } from "./errors.js";
+import { bind, type InboxKey, record, WHERE_KEY } from "./inbox.js";
 import { bindText, execute, type Operation, query } from "./operation.js";
 
 /** PostgreSQL runs a held cursor's query at COMMIT. This one fails, which turns that COMMIT into a rollback. */
@@ -15,6 +14,10 @@ export const FORBID_COMMIT = `DECLARE sendoff_handler CURSOR WITH HOLD FOR
 export const ALLOW_COMMIT = "CLOSE sendoff_handler";
 export const CHECK_CURSOR = "MOVE 0 sendoff_handler";
 const SAVEPOINT = "SAVEPOINT sendoff_handler";
+const NO_ACTIVE_TRANSACTION = "25P01";
+const CONSUMER_BYTES_MAX = 255;
+/** The errors with which a database rolls a transaction back by itself. Prisma calls a deadlock a write conflict. */
+const ROLLBACK_ERROR = /must not run COMMIT|Deadlock found|write ?conflict|Record has changed|Lock wait timeout|disk is full|disk I\/O error|interrupted/i;
 
 /** Throws if the transaction that ran `FORBID_COMMIT` has ended or failed, or if a claim is lost. */
 export function* checkCursor(sql = CHECK_CURSOR, claims: Claim[] = []): Operation<void> {
@@ -36,49 +39,83 @@ function failedCheck(cause: unknown): Error {
   return isClaimLost(cause) ? claimLost() : Object.assign(endedEarly(), { cause });
 }
 
+/** A handler that passes on the error of a rollback has written nothing after it. */
+function mayHaveGoneOn(failure: unknown): boolean {
+  return !ROLLBACK_ERROR.test(describe(failure));
+}
+
+/** Each library wraps a database's error in its own way. */
+function describe(error: unknown): string {
+  return inspect(error, { depth: 4, customInspect: false });
+}
+
+/** Returns a rejection if the handler went on after its PostgreSQL transaction had ended, and otherwise the failure. */
+export function* explainFailure(failure: unknown): Operation<unknown> {
+  try {
+    if (mayHaveGoneOn(failure)) yield* execute(SAVEPOINT);
+  } catch (error) {
+    const reason = "the handler ended its transaction, so its later writes may have committed; check them, and requeue the message";
+    if (describe(error).includes(NO_ACTIVE_TRANSACTION)) return new Reject(reason, { cause: failure });
+  }
+  return failure;
+}
+
 /**
- * MySQL and SQLite cannot refuse a commit. So the inbox record has another name while the handler runs, and an early
- * commit does not mark the message as applied. The transaction keeps its lock on the real key.
+ * MySQL and SQLite cannot refuse a commit. So a marker replaces the inbox record while the handler runs, and the transaction
+ * keeps its lock on the record. An early commit stores the marker, and an attempt that finds it refuses the message.
  */
 export class Guard {
   readonly #driver: Driver;
   readonly #key: InboxKey;
-  readonly #alias = `_running.${randomBytes(16).toString("hex")}`;
+  readonly #marker: InboxKey;
   readonly #hasSavepoints: boolean;
 
   constructor(driver: Driver, key: InboxKey) {
+    const [consumer, source, id] = key;
+    // As part of a stream, a character that was cut is left out.
+    const name = new TextDecoder().decode(Buffer.from(`_running.${consumer}`).subarray(0, CONSUMER_BYTES_MAX), { stream: true });
+
     this.#driver = driver;
     this.#key = key;
+    this.#marker = [name, source, id];
     this.#hasSavepoints = !(driver.alwaysPrepares && driver.dialect === "mysql");
   }
 
   /** Run it after admitting the message. */
   *start(): Operation<void> {
-    yield* this.#rename(this.#key[0], this.#alias);
+    const { dialect } = this.#driver;
+    if (!(yield* record(dialect, this.#marker))) {
+      const advice = `check them, and requeue the message or delete its inbox row for the consumer ${this.#marker[0]}`;
+      throw new Reject(`an earlier attempt may have committed some of its writes; ${advice}`);
+    }
+
+    yield* execute(`DELETE FROM sendoff_inbox ${WHERE_KEY}`, bind(dialect, this.#key));
     if (this.#hasSavepoints) yield* execute(SAVEPOINT);
   }
 
   /** Throws if the commit that follows would lack the handler's work. */
-  *finish(log: Log): Operation<void> {
-    yield* this.#rename(this.#alias, this.#key[0]);
+  *finish(): Operation<void> {
+    const { dialect } = this.#driver;
+    const sql = `UPDATE sendoff_inbox SET consumer = ? ${WHERE_KEY}`;
+    const values = [bindText(dialect, this.#key[0]), ...bind(dialect, this.#marker)];
+    const changed = dialect === "mysql" ? (yield* execute(sql, values)).affectedRows : (yield* query(`${sql} RETURNING 1 AS n`, values)).length;
+    if (changed !== 1) throw endedEarly();
+
     try {
       if (this.#hasSavepoints) yield* execute(`RELEASE ${SAVEPOINT}`);
     } catch {
-      // The rest of a batch needs a transaction, as does SQLite's COMMIT.
-      yield* execute(this.#driver.dialect === "mysql" ? "BEGIN" : SAVEPOINT);
-      const [consumer, source, id] = this.#key.map((name) => JSON.stringify(name));
-      const report = `consumer ${consumer} committed inside its handler, as COMMIT or DDL does, for source ${source} and message ${id}`;
-      log("warn", `${report}; after a failure there, the retry would repeat that work`);
+      // The handler has committed. The rest of a batch needs a transaction, as does SQLite's COMMIT.
+      yield* execute(dialect === "mysql" ? "BEGIN" : SAVEPOINT);
     }
   }
 
-  *#rename(from: string, to: string): Operation<void> {
-    const { dialect } = this.#driver;
-    const [, source, id] = this.#key;
-    const sql = `UPDATE sendoff_inbox SET consumer = ? ${WHERE_KEY}`;
-    const values = [bindText(dialect, to), ...bind(dialect, [from, source, id])];
-    const changed = dialect === "mysql" ? (yield* execute(sql, values)).affectedRows : (yield* query(`${sql} RETURNING 1 AS n`, values)).length;
-    if (changed !== 1) throw endedEarly();
+  /** Run it if the handler or `finish` has failed. After a rollback, the marker commits by itself exactly if the handler's later writes did. */
+  *fail(failure: unknown): Operation<void> {
+    try {
+      if (mayHaveGoneOn(failure)) yield* record(this.#driver.dialect, this.#marker);
+    } catch {
+      // The connection refuses statements, so it has refused those writes too.
+    }
   }
 }
 

@@ -20,6 +20,9 @@ export function run<C extends Connection, T>(connection: C, start: (dialect: Dia
   return (driver.sync ? runSync(driver, operation) : runAsync(driver, operation)) as Returned<C, T>;
 }
 
+/** Handles whose handler has failed, until their rollback. The handler's other branches cannot `write` meanwhile. */
+export const failing = shared("failing", new WeakSet<object>());
+
 /** Runs an operation that must be part of the caller's transaction. On PostgreSQL its statements must suit `guarded`. */
 export function write<C extends Connection, T>(tx: C, start: (dialect: Dialect) => Operation<T>, advice?: string): Returned<C, T> {
   return run(tx, function* (dialect) {
@@ -33,7 +36,7 @@ export function write<C extends Connection, T>(tx: C, start: (dialect: Dialect) 
     while (!step.done) {
       let result: Result;
       try {
-        if (driver.inTransaction() === false) throw transactionEnded();
+        if (driver.inTransaction() === false || failing.has(tx)) throw transactionEnded();
         result = yield { needsTransaction: true, ...step.value };
       } catch (error) {
         step = operation.throw(error);

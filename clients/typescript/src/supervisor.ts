@@ -7,10 +7,10 @@ import type { Connection } from "./connection.js";
 import { type AsyncDriver, type Isolation, type Row, type Session, setIsolation, type Supervision } from "./drivers/driver.js";
 import { MYSQL_IDENTITY } from "./drivers/session.js";
 import { invalid } from "./errors.js";
-import { ALLOW_COMMIT, CHECK_CURSOR, checkCursor, endedEarly, failedCommit, FORBID_COMMIT } from "./guard.js";
+import { ALLOW_COMMIT, CHECK_CURSOR, checkCursor, endedEarly, explainFailure, failedCommit, FORBID_COMMIT } from "./guard.js";
 import { type InboxKey, recordingCall } from "./inbox.js";
 import { type Log, print } from "./log.js";
-import { execute, type Operation, query, readText, run } from "./operation.js";
+import { execute, failing, type Operation, query, readText, run } from "./operation.js";
 import { endOwnSession, hasBecomeReadOnly, isReadOnlyError } from "./read-only.js";
 
 export interface Deadline {
@@ -54,6 +54,7 @@ export class Supervisor implements Supervision {
   #identity: Row | undefined;
   #keys: InboxKey[] = [];
   #isRunning = false;
+  #failed: Connection | undefined;
   #ending: Promise<void> | undefined;
 
   constructor({ deadline, claims = [], results = () => [], isolation, log = print }: SupervisorOptions = {}) {
@@ -106,6 +107,13 @@ export class Supervisor implements Supervision {
     if (!this.#isRunning) throw endedEarly();
   }
 
+  /** Runs an operation between a handler's failure and its rollback. */
+  async afterFailure<T>(tx: Connection, start: () => Operation<T>): Promise<T> {
+    this.#failed = tx;
+    failing.add(tx);
+    return run(tx, start);
+  }
+
   /** Resolves only if the transaction committed. `body` gets `added` if the opening has recorded the keys. */
   async transact(driver: AsyncDriver, keys: InboxKey[], body: (tx: Connection, added: unknown) => Promise<void>): Promise<void> {
     this.#keys = keys;
@@ -124,13 +132,19 @@ export class Supervisor implements Supervision {
       else if (results.length > 0) await run(tx, () => checkCursor(`${CHECK_CURSOR}; ${postgresCheck(this.claims)}`));
       if (results.length > 0) await run(tx, (dialect) => keepResults(dialect, results));
     };
+    const explain = async (tx: Connection, error: unknown): Promise<never> => {
+      // A session that is watched was ended together with its transaction.
+      const mayWriteAlone = driver.dialect === "postgres" && this.hasCalledHandler && this.#isRunning && !this.seesTransactionEnd && !this.#ending;
+      throw mayWriteAlone ? await this.afterFailure(tx, () => explainFailure(error)) : error;
+    };
     let transaction: Promise<true> | undefined;
     let failure: { error: unknown } | undefined;
     const work = async (tx: object, opened?: Row): Promise<true> => {
       abort?.throwIfAborted();
       this.#isRunning = true;
       try {
-        await unlessAborted(openAndRun(tx as Connection, opened), abort).finally(() => (this.#isRunning = false));
+        const running = openAndRun(tx as Connection, opened).catch((error: unknown) => explain(tx as Connection, error));
+        await unlessAborted(running, abort).finally(() => (this.#isRunning = false));
         return true;
       } catch (error) {
         failure = { error };
@@ -157,6 +171,7 @@ export class Supervisor implements Supervision {
       this.log("error", "a callback failed after the commit, so the message is applied and will not be retried", { err: error });
     } finally {
       this.#isRunning = false;
+      if (this.#failed) failing.delete(this.#failed);
       this.hold(undefined);
       await this.#ending;
     }

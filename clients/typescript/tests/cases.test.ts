@@ -6,7 +6,7 @@ import { describe, mock, test, type TestContext } from "node:test";
 import { SpanStatusCode } from "@opentelemetry/api";
 import { barrier, type Connection, type Delivery, handler, Reject } from "sendoff";
 import { delivery } from "sendoff/testing";
-import { type Case, cases, compile, type Entry, holds } from "./cases.ts";
+import { type Case, cases, compile, type Entry, forDriver, holds } from "./cases.ts";
 import { allDrivers, type Driver } from "./drivers.ts";
 import { count, isFull, scratch, until } from "./support.ts";
 import { exporter } from "./tracing.ts";
@@ -102,11 +102,12 @@ async function runAll(t: TestContext, driver: Driver): Promise<void> {
       if ((await count(db, `${deliveries} WHERE id = '${id}' AND quarantined_at IS NOT NULL`)) > 0) first = "rejected";
       assert.equal(spansOf(id)[0].status.code === SpanStatusCode.ERROR, ["failed", "rejected"].includes(one.first));
     }
-    assert.equal(first, one.first);
-    if (first === "failed") await deliver();
+    // A worker has already made its retry.
+    assert.equal(first, (entry === "worker" && one.retry) || one.first);
+    if (first === "failed") await (one.retry === "rejected" ? assert.rejects(deliver(), Reject) : deliver());
     retried.resolve();
     await Promise.all(scene.background);
-    if (first !== "rejected") {
+    if (first !== "rejected" && one.retry !== "rejected") {
       work = () => assert.fail("applied again");
       for (const message of messages) assert.equal(await post(message), 204);
     }
@@ -123,7 +124,8 @@ async function runAll(t: TestContext, driver: Driver): Promise<void> {
 
   for (const entry of ["webhook", "drain", "worker"] as const) {
     if (entry === "worker") await running.start();
-    for (const one of cases) {
+    for (const one of cases.map((given) => forDriver(given, name, dialect, client))) {
+      if (one.retry === "rejected" && !holds("reject", entry, name, dialect, client)) continue;
       if (one.needs.map((need) => holds(need, entry, name, dialect, client)).includes(false)) continue;
       if (!isFull && !isQuick(one, entry)) continue;
       const exception = EXCEPTIONS[`${name} on ${dialect} ${one.name}`];

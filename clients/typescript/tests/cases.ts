@@ -15,7 +15,9 @@ export interface Case {
   needs: string[];
   steps: string[];
   first: string;
+  retry?: string;
   rows: string[];
+  alone?: string[];
 }
 
 export interface Scene {
@@ -42,10 +44,17 @@ export const cases: Case[] = [
     ...FAILS,
   },
   { name: "leaves a value in a batch", needs: ["batches"], steps: ["set context"], first: "applied", rows: ["after", "before"] },
-  { name: "writes after its commit was refused", needs: ["pg"], steps: ["real commit", "write b"], ...FAILS },
-  { name: "writes after it was rolled back", needs: ["pg"], steps: ["real rollback", "write b"], ...FAILS },
   { name: "writes after a deadlock", needs: ["mysql2"], steps: ["swallow deadlock", "write b"], ...FAILS },
 ];
+
+/** Gives the case its other outcome if the driver lets a write commit by itself after the case's rollback. */
+export function forDriver(one: Case, name: string, dialect: Dialect, client: Client): Case {
+  const isDeferred = one.steps.includes("rollback") && Boolean(client.commits);
+  const refusesWrites = dialect === "postgres" ? /pg|Knex|Kysely|TypeORM|Sequelize/.test(name) : name === "Bun.SQL" && dialect === "sqlite";
+  if (!one.alone || isDeferred || refusesWrites) return one;
+
+  return { ...one, first: dialect === "postgres" ? "rejected" : "failed", retry: "rejected", rows: one.alone };
+}
 
 export function holds(need: string, entry: Entry, name: string, dialect: Dialect, client: Client): boolean {
   const answer = {
@@ -63,7 +72,6 @@ export function holds(need: string, entry: Entry, name: string, dialect: Dialect
     batches: entry === "worker",
     "outer transaction": entry !== "worker",
     promises: !client.sync,
-    pg: dialect === "postgres" && /pg|Knex|Kysely|TypeORM|Sequelize/.test(name),
     mysql2: dialect === "mysql" && /mysql2|Knex|TypeORM|Sequelize/.test(name),
   }[need];
   return answer ?? assert.fail(`unknown need: ${need}`);

@@ -385,8 +385,7 @@ function suite({ name, dialect, open }: Driver): void {
     });
   }
 
-  test("a handler's commit that cannot be deferred is reported", async (t) => {
-    const log = t.mock.method(console, "error", () => {});
+  test("a handler's commit that cannot be deferred is refused, or applied once", async () => {
     const request = delivery({ topic: "t" });
     const commit: Step = (tx) => client.execute(tx, "COMMIT /* not recognized */");
     if (dialect === "postgres") {
@@ -394,8 +393,8 @@ function suite({ name, dialect, open }: Driver): void {
     }
     // Bun notices the commit, and refuses further statements.
     if (name === "Bun.SQL" && dialect === "sqlite") return assert.rejects(receiver(commit)(...request));
-    assert.equal(await receiver(commit, effect)(...request), 204);
-    assert.equal(log.mock.calls.filter((call) => /committed inside/.test(call.arguments[0])).length, alwaysPrepares ? 0 : 1);
+    for (let n = 0; n < 2; n++) assert.equal(await receiver(commit, effect)(...request), 204);
+    assert.equal(await count(db, "effects"), 1);
   });
 
   if (/^(pg|mysql2|better-sqlite3)/.test(name)) {

@@ -17,10 +17,10 @@ use sendoff_conformance::servers::{fresh_database, fresh_mysql_database, mysql_e
 use sendoff_core::backend::{Options, Store};
 use sendoff_core::barrier::{Barriers, Change, Outcome};
 use sendoff_core::consumer::{DeliveryClaim, Handled, HandlerError, Step, StepError};
-use sendoff_core::inbox::ConsumerName;
-use sendoff_core::store::OutboxAdmin;
+use sendoff_core::inbox::{ConsumerName, QuarantineEntry, WhichDelivery};
 use sendoff_core::store::delivery::HistoryOf;
-use sendoff_core::worker::{Isolation, Subscriber};
+use sendoff_core::store::{OutboxAdmin, QuarantineReason, Which};
+use sendoff_core::worker::{HandlingState, Isolation, Subscriber, message_details};
 use sendoff_core::{Message, Worker};
 use sendoff_stores::mysql::{self, MySqlOptions, MySqlStore};
 use sendoff_stores::postgres::{self, PostgresOptions, PostgresStore, SchemaName};
@@ -179,6 +179,82 @@ fn holds(need: &Value, database: &str) -> bool {
     }
 }
 
+/// What the first delivery and its retry report, and the rows at the end.
+///
+/// After a rollback, every Rust driver lets a write commit by itself.
+fn outcomes<'a>(case: &'a Value, database: &str) -> (&'a str, &'a str, &'a Value) {
+    if let Some(rows) = case.get("alone") {
+        return (if database == "postgres" { "rejected" } else { "failed" }, "rejected", rows);
+    }
+    (case["first"].as_str().unwrap(), case["retry"].as_str().unwrap_or("applied"), &case["rows"])
+}
+
+/// After an early commit, a worker runs the handler again only when an operator has requeued the message.
+async fn check_requeue_in_worker(
+    store: &Store,
+    driver: &Arc<dyn Step>,
+    database: &str,
+    query: &impl AsyncFn(&'static str) -> Vec<String>,
+) {
+    let steps = r#"["write a", "real commit", "throw"]"#;
+    let message = Message::builder("worker", database).body(steps).build().unwrap();
+    let id = message.id().to_owned();
+    store.admin().send_all(&[message]).await.unwrap();
+
+    let reaches = async |state: HandlingState| {
+        loop {
+            let details = message_details(store, "worker", &id, false).await.unwrap();
+            if details.is_some_and(|details| details.message.state == state) {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+    let check = async {
+        reaches(HandlingState::Quarantined).await;
+        assert_eq!(query(ROWS).await, ["a"]);
+
+        store.admin().requeue(&Which::All).await.unwrap();
+        reaches(HandlingState::Handled).await;
+        assert_eq!(query(ROWS).await, ["a", "retry"]);
+        drop(stop);
+    };
+
+    let billing = Subscriber::new("billing", [">"], Arc::clone(driver)).unwrap();
+    let worker = Worker::builder(store).unwrap().subscribe(billing).build().unwrap();
+    let running = worker.run(async move { stopped.await.unwrap_or_default() });
+    let both = async { tokio::join!(running, check) };
+    tokio::time::timeout(Duration::from_secs(120), both).await.unwrap();
+    query("DELETE FROM work").await;
+}
+
+/// The same holds for a message that a consumer has quarantined.
+async fn check_requeue_in_inbox(store: &Store, driver: &Arc<dyn Step>, database: &str) {
+    let consumer = ConsumerName::new("shipping").unwrap();
+    let message = |steps: &'static str| {
+        Message::builder("shop", database).id("early").body(steps).build().unwrap()
+    };
+    let failing = message(r#"["real commit", "throw"]"#);
+    driver.handle(&consumer, &failing).await.unwrap_err();
+    let refusal = driver.handle(&consumer, &message("[]")).await;
+    assert!(matches!(refusal, Err(StepError::Handler(error)) if error.is_permanent()));
+
+    let inbox = store.inbox().unwrap();
+    let entry = QuarantineEntry {
+        consumer: consumer.clone(),
+        message: failing,
+        reason: QuarantineReason::Permanent,
+        error: String::new(),
+        attempts: 2,
+    };
+    inbox.set_aside(&entry).await.unwrap();
+    let all = WhichDelivery { consumer: None, which: Which::All };
+    assert_eq!(inbox.requeue_deliveries(&all).await.unwrap(), 1);
+
+    assert_eq!(driver.handle(&consumer, &message("[]")).await.unwrap(), Handled::First);
+}
+
 /// A worker's transaction commits only while its delivery has the claim.
 async fn check_claims(
     database: &str,
@@ -273,13 +349,7 @@ async fn run_cases(
                 query("DELETE FROM work").await;
                 continue;
             }
-            // The one exception. Refusing a COMMIT statement needs a held cursor, which the store
-            // avoids for poolers' sake. A Rust handler cannot call `commit`.
-            let is_exception = id.contains("has its commit refused");
-            let (retry, rows) = match is_exception {
-                true => ("skipped", &Value::from(["a"])),
-                false => ("applied", &case["rows"]),
-            };
+            let (expected, retry, rows) = outcomes(case, database);
             let deliver = async |steps: &str| {
                 let message = Message::builder("shop", database)
                     .header("url", url)
@@ -295,16 +365,21 @@ async fn run_cases(
                 }
             };
             let first = deliver(&case["steps"].to_string()).await;
-            assert_eq!(first, case["first"], "{id}");
+            assert_eq!(first, expected, "{id}");
             if first == "failed" {
                 assert_eq!(deliver(r#"["write retry"]"#).await, retry, "{id}");
             }
-            if first != "rejected" {
+            if first != "rejected" && retry != "rejected" {
                 assert_eq!(deliver(r#"["write again"]"#).await, "skipped", "{id}");
             }
             assert_eq!(Value::from(query(ROWS).await), *rows, "{id}");
             query("DELETE FROM work").await;
         }
+    }
+
+    if database != "postgres" {
+        check_requeue_in_worker(&store, &drivers[0], database, &query).await;
+        check_requeue_in_inbox(&store, &drivers[0], database).await;
     }
 }
 

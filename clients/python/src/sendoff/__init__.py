@@ -27,7 +27,8 @@ These calls commit nothing in a subscriber's or webhook's function, here `apply`
   with `NotInTransaction`. A `commit()` that raises `IntegrityError` counts as a call. Django refuses the call.
 - `close()` acts as `rollback()`. With Django and aiomysql it does nothing, and with asyncpg the delivery fails.
 
-A `COMMIT` statement and `executescript()` are not deferred.
+A `COMMIT` statement and `executescript()` are not deferred. PostgreSQL refuses them. On the other databases, a message
+that fails after such a commit is quarantined instead of retried.
 
 On PostgreSQL, `commit()` runs each pending check and constraint trigger once, and the constraints return to their
 initial modes. The row locks that a foreign key's check takes are held until the real commit. A deferred constraint is

@@ -98,6 +98,23 @@ def without_locals() -> Iterator[None]:
         raise
 
 
+def causes(error: BaseException | None) -> Iterator[Exception]:
+    """The error, and the errors that it was raised from."""
+    for _ in range(_WRAPPERS_MAX):
+        if not isinstance(error, Exception):
+            return
+        yield error
+        error = error.__cause__
+
+
+def sqlstate(error: Exception) -> object:
+    """The code of a PostgreSQL driver's error, or None."""
+    match error.args:
+        case [{"C": str(pg8000_code)}]:
+            return pg8000_code
+    return getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
+
+
 def members(error: BaseException) -> Sequence[BaseException]:
     return error.exceptions if isinstance(error, BaseExceptionGroup) else ()
 

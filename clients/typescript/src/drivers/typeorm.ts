@@ -5,7 +5,7 @@ import { invalid, transactionEnded } from "../errors.js";
 import { shared } from "../shared.js";
 import type { OwnAdapter } from "./adapter.js";
 import { without } from "./commits.js";
-import type { Dialect, Driver, Supervision } from "./driver.js";
+import { type Dialect, type Driver, ended, type Supervision } from "./driver.js";
 import { sessionOf } from "./session.js";
 
 export interface DataSource {
@@ -114,6 +114,7 @@ export async function lendRunner<T>(runner: QueryRunner, work: (tx: object) => P
 /** Once a handler's transaction is over, each of its writes would commit by itself. */
 function refuseQueries(runner: QueryRunner): void {
   const query = runner.query.bind(runner);
+  ended.add(runner.manager);
   // A closed connection is rolled back too, but TypeORM tells its subscribers only if the statement succeeds.
   runner.query = (sql) => (sql === "ROLLBACK" ? query(sql).catch(() => {}) : Promise.reject(transactionEnded()));
 }

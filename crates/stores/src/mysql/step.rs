@@ -16,9 +16,11 @@ use super::error::kind_of;
 use super::executor::Executor;
 use super::fields::{execute, query};
 use super::inbox::admit;
+use super::sql::inbox::ADMIT;
 use crate::sql::delivery::Dialect;
 use crate::sql::inbox::guard::{
-    CHECK_CLAIM, Guard, KEEP_RESULT, RENAME, claim_lost, keep_delivery_result, rolled_back,
+    CHECK_CLAIM, DELETE_RECORD, Guard, KEEP_RESULT, RENAME, claim_lost, keep_delivery_result,
+    may_have_gone_on, rolled_back,
 };
 use crate::sql::step::{Transact, set_isolation};
 use crate::sql::value::Value;
@@ -137,16 +139,34 @@ where
         if !admit(&mut transaction, consumer, source, id).await.map_err(failed)? {
             return P::end(transaction, false).await.map(|()| Handled::Repeat).map_err(failed);
         }
+
         let guard = Guard::new(consumer, message);
-        execute(&mut transaction, RENAME, guard.hide().map(Value::text)).await.map_err(failed)?;
+        let marker = || guard.marker().map(Value::text);
+        if execute(&mut transaction, ADMIT, marker()).await.map_err(failed)? == 0 {
+            P::end(transaction, false).await.map_err(failed)?;
+            return Err(guard.committed_earlier());
+        }
+        let record = guard.record().map(Value::text);
+        execute(&mut transaction, DELETE_RECORD, record).await.map_err(failed)?;
+
         claim.inspect(|claim| claim.begin());
         let handled = (self.handler)(&mut transaction, message).await;
-        handled.map_err(|error| StepError::of_handler(error, HANDLING, outage::<P>))?;
-        // COMMIT succeeds even if a deadlock has rolled the transaction back.
-        let restored = execute(&mut transaction, RENAME, guard.restore().map(Value::text)).await;
-        if restored.map_err(failed)? == 0 {
-            return Err(rolled_back());
+        let mut finished =
+            handled.map_err(|error| StepError::of_handler(error, HANDLING, outage::<P>));
+
+        if finished.is_ok() {
+            // COMMIT succeeds even if a deadlock has rolled the transaction back.
+            let names = guard.restore().map(Value::text);
+            if execute(&mut transaction, RENAME, names).await.map_err(failed)? == 0 {
+                finished = Err(rolled_back());
+            }
         }
+        if finished.as_ref().is_err_and(may_have_gone_on) {
+            // The handler's error says more than one about a broken connection.
+            let _ = execute(&mut transaction, ADMIT, marker()).await;
+        }
+        finished?;
+
         if let Some(claim) = claim {
             let (check, values) = (
                 format!("{CHECK_CLAIM} LOCK IN SHARE MODE"),

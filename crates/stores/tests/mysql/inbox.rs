@@ -144,8 +144,6 @@ async fn a_step_applies_a_message_once_and_commits_no_failed_attempt() {
         };
         // A duplicate key leaves the transaction open, with the first row in it.
         assert!(matches!(handle(INSERT).await, Err(StepError::Handler(_))));
-        // The state after a deadlock that the handler ignored.
-        assert!(matches!(handle("ROLLBACK").await, Err(StepError::Handler(_))));
         let deadlock = handle("SIGNAL SQLSTATE '40001' SET MYSQL_ERRNO = 1213").await;
         assert!(
             matches!(deadlock, Err(StepError::Store(error)) if error.kind() == ErrorKind::Conflict)

@@ -79,7 +79,6 @@ class Database:
         self.connection = connection
         self.dialect = dialect
         self.writing = False
-        self._has_sent_begin = False
         # Whether `transaction` has really committed. Inside a caller's transaction it may only release a savepoint.
         self.committed = False
         self.errors_after_commit: list[Exception] = []
@@ -203,7 +202,7 @@ class Database:
     async def transaction(self) -> AsyncIterator[None]:
         """Commits at the end of the block, or rolls back on an exception."""
         # In autocommit mode, some drivers ignore `commit()`.
-        explicit = self._has_sent_begin = await self._begin()
+        explicit = await self._begin()
         try:
             yield
             await resolve(self.execute("COMMIT") if explicit else self._commit())
@@ -213,17 +212,17 @@ class Database:
             # The first error says more than one about a broken connection.
             with suppress(Exception):
                 await resolve(self.execute("ROLLBACK") if explicit else self._rollback())
+                await self._end(explicit)
             raise
+
+        with suppress(Exception):
+            await self._end(explicit)
 
     async def isolate(self, level: Isolation | None) -> None:
         """Sets the level of the transaction that `transaction` has just begun. SQLite is always serializable."""
         if level is None or self.dialect == "sqlite":
             return
-        statement = f"SET TRANSACTION ISOLATION LEVEL {level.value}"
-        # MySQL accepts the statement only before BEGIN.
-        begins_again = self.dialect == "mysql" and self._has_sent_begin
-        for sql in ["ROLLBACK", statement, "BEGIN"] if begins_again else [statement]:
-            await self.execute(sql)
+        await self.execute(f"SET TRANSACTION ISOLATION LEVEL {level.value}")
 
     async def _commit(self) -> None:
         await resolve(self.connection.commit())
@@ -245,8 +244,14 @@ class Database:
     async def _begin(self) -> bool:
         if await self.in_transaction():
             return False
-        await self.execute("BEGIN")
+        # After a BEGIN and a deadlock, MySQL would commit each further statement by itself.
+        await self.execute("SET autocommit = 0" if self.dialect == "mysql" else "BEGIN")
         return True
+
+    async def _end(self, has_begun: bool) -> None:
+        """Restores the mode that `_begin` has changed. This would commit an open transaction."""
+        if has_begun and self.dialect == "mysql":
+            await self.execute("SET autocommit = 1")
 
 
 def dialect_named(name: str) -> Dialect:

@@ -4,27 +4,19 @@ from contextlib import suppress
 from typing import Any
 
 from .._drivers import Database, database, mysql_code, package_names, resolve
+from .._errors import causes, sqlstate
 from .._log import log
 
 _SQLSTATE = "25006"
 # The server has read_only, the transaction is read-only, or InnoDB is.
 _MYSQL_CODES = (1290, 1792, 1836)
-_CAUSES_MAX = 16
 
 
 def is_refusal(error: BaseException | None) -> bool:
-    for _ in range(_CAUSES_MAX):
-        if not isinstance(error, Exception):
-            break
-
-        code = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
-        match error.args:
-            case [{"C": str(pg8000_code)}]:
-                code = pg8000_code
+    for cause in causes(error):
         with suppress(Exception):
-            if code == _SQLSTATE or mysql_code(error) in _MYSQL_CODES:
+            if sqlstate(cause) == _SQLSTATE or mysql_code(cause) in _MYSQL_CODES:
                 return True
-        error = error.__cause__
     return False
 
 

@@ -5,8 +5,10 @@
 pub(in crate::postgres) const ADMIT: &str = "INSERT INTO sendoff.inbox (consumer, source, id) \
      VALUES ($1::text, $2::text, $3::text) ON CONFLICT (consumer, source, id) DO NOTHING";
 
-/// The cursor disappears if the transaction ends while the handler runs.
-pub(in crate::postgres) const BEFORE_HANDLER: &str = "DECLARE inbox_handler CURSOR FOR SELECT";
+/// A held cursor's query runs at COMMIT. This one fails, which turns a handler's COMMIT into a
+/// rollback. So the cursor never outlives its transaction, and is safe behind a pooler.
+pub(in crate::postgres) const BEFORE_HANDLER: &str = "DECLARE inbox_handler CURSOR WITH HOLD FOR \
+     SELECT pg_catalog.current_setting('a handler must not commit')";
 
 /// Resets the store's session settings to their defaults for a handler's transaction.
 pub(in crate::postgres) const STEP_SETTINGS: &str = "SET LOCAL search_path TO DEFAULT; \

@@ -36,6 +36,7 @@ use sendoff_core::consumer::{DeliveryClaim, Handled, HandlerError, Handling, Ste
 use sendoff_core::inbox::{ConsumerName, Inbox};
 use sendoff_core::{Error, ErrorKind, Message};
 use tokio_postgres::Transaction;
+use tokio_postgres::error::SqlState;
 
 use super::error::{error_kind, from_driver};
 use super::pool::Pool;
@@ -52,6 +53,8 @@ pub use with_deadpool::steps_by_deadpool;
 pub use with_sqlx::steps_by_sqlx;
 
 const OPERATION: &str = "handling a message";
+/// Fails with [`SqlState::NO_ACTIVE_SQL_TRANSACTION`] if each statement commits by itself.
+const PROBE: &str = "SAVEPOINT handler_probe";
 
 struct Steps<H> {
     pool: Pool,
@@ -124,10 +127,16 @@ where
                         after_handler(&self.schema, claim),
                         sql::allow_wake_after_handler(&self.schema, self.pool.timeout())
                     );
-                    transaction.batch_execute(&before_commit).await.map_err(ended_early)?;
-                    Ok(transaction.into_inner().commit().await?)
+                    transaction.batch_execute(&before_commit).await.map_err(ended_early)
                 };
-                apply.await.map_err(|error| StepError::of_handler(error, OPERATION, outage))?;
+                let applied = match apply.await {
+                    Ok(()) => transaction.into_inner().commit().await.map_err(HandlerError::from),
+                    Err(error) => {
+                        let probe = transaction.batch_execute(PROBE).await.err();
+                        Err(after_probe(error, sql_state(probe.as_ref())))
+                    }
+                };
+                applied.map_err(|error| StepError::of_handler(error, OPERATION, outage))?;
                 Handled::First
             } else {
                 transaction.into_inner().rollback().await.map_err(failed)?;
@@ -142,6 +151,25 @@ where
 fn ended_early(cause: impl StdError + Send + Sync + 'static) -> HandlerError {
     let what = "the transaction failed or ended inside the handler";
     Error::invalid(OPERATION, what).advice("let database errors propagate").caused_by(cause).into()
+}
+
+/// Makes a failure permanent if the handler went on after its transaction had ended, since a retry
+/// would repeat those writes. `probe_state` is the code with which [`PROBE`] has failed.
+fn after_probe(error: HandlerError, probe_state: Option<&str>) -> HandlerError {
+    let has_ended = probe_state == Some(SqlState::NO_ACTIVE_SQL_TRANSACTION.code());
+    let is_refused_commit = error.to_string().contains("a handler must not commit");
+    if !has_ended || is_refused_commit {
+        return error;
+    }
+
+    HandlerError::permanent(format!(
+        "the handler ended its transaction, so its later writes may have committed; check them, \
+         and requeue the message; it failed with: {error}"
+    ))
+}
+
+fn sql_state(error: Option<&tokio_postgres::Error>) -> Option<&str> {
+    error?.code().map(SqlState::code)
 }
 
 /// Returns the kind of a tokio-postgres error that is caused by the database, not the message.

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use deadpool_postgres::{Pool, Transaction};
-use sendoff_core::consumer::{DeliveryClaim, Handled, Handling, Step, StepError};
+use sendoff_core::consumer::{DeliveryClaim, Handled, HandlerError, Handling, Step, StepError};
 use sendoff_core::inbox::{ConsumerName, Inbox};
 use sendoff_core::{Error, ErrorKind, Message};
 
-use super::{OPERATION, ended_early, outage};
+use super::{OPERATION, PROBE, after_probe, ended_early, outage, sql_state};
 use crate::postgres::error::from_driver;
 use crate::postgres::schema_name::SchemaName;
 use crate::postgres::sql;
@@ -73,10 +73,16 @@ where
             transaction
                 .batch_execute(&super::after_handler(&self.schema, claim))
                 .await
-                .map_err(ended_early)?;
-            Ok(transaction.into_inner().commit().await?)
+                .map_err(ended_early)
         };
-        apply.await.map_err(|error| StepError::of_handler(error, OPERATION, outage))?;
+        let applied = match apply.await {
+            Ok(()) => transaction.into_inner().commit().await.map_err(HandlerError::from),
+            Err(error) => {
+                let probe = transaction.batch_execute(PROBE).await.err();
+                Err(after_probe(error, sql_state(probe.as_ref())))
+            }
+        };
+        applied.map_err(|error| StepError::of_handler(error, OPERATION, outage))?;
         Ok(Handled::First)
     }
 }

@@ -5,12 +5,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use sendoff_core::consumer::{DeliveryClaim, Handled, Handling, Step, StepError};
+use sendoff_core::consumer::{DeliveryClaim, Handled, HandlerError, Handling, Step, StepError};
 use sendoff_core::inbox::{ConsumerName, Inbox};
 use sendoff_core::{Error, ErrorKind, Message};
 use sqlx::{AssertSqlSafe, Executor, PgPool, Postgres, Transaction};
 
-use super::{OPERATION, ended_early};
+use super::{OPERATION, PROBE, after_probe, ended_early};
 use crate::postgres::schema_name::SchemaName;
 use crate::postgres::sql;
 use crate::postgres::within::Within;
@@ -103,10 +103,17 @@ where
             transaction
                 .execute(AssertSqlSafe(super::after_handler(&self.schema, claim)))
                 .await
-                .map_err(ended_early)?;
-            Ok(transaction.into_inner().commit().await?)
+                .map_err(ended_early)
         };
-        apply.await.map_err(|error| StepError::of_handler(error, OPERATION, outage))?;
+        let applied = match apply.await {
+            Ok(_) => transaction.into_inner().commit().await.map_err(HandlerError::from),
+            Err(error) => {
+                let probe = transaction.execute(PROBE).await.err();
+                let state = probe.as_ref().and_then(|probe| probe.as_database_error()?.code());
+                Err(after_probe(error, state.as_deref()))
+            }
+        };
+        applied.map_err(|error| StepError::of_handler(error, OPERATION, outage))?;
         Ok(Handled::First)
     }
 }

@@ -100,6 +100,13 @@ pub(super) fn change(dialect: Dialect, updates: &[&Update]) -> Result<Vec<Statem
             if let Some(why) = &change.give_up {
                 statements.push(dialect.statement(|sql| give_up(sql, why, &rows(sql))));
             }
+            // A deploy's requeue of a rejected message replaces its failures. An operator's keeps them.
+            let is_requeued_by_operator = *state == Some(DeliveryState::Quarantined)
+                && change.attempts == Some(0)
+                && change.failures.is_none();
+            if is_requeued_by_operator && dialect != Dialect::Postgres {
+                statements.push(dialect.statement(|sql| delete_markers(sql, updates)));
+            }
             let is_claimed = updates.iter().any(|update| update.claim.is_some());
             statements.push(if is_claimed && dialect == Dialect::Postgres {
                 // A handler checks its claim with FOR KEY SHARE, which a plain update neither waits for nor fails.
@@ -128,6 +135,29 @@ pub(super) fn change(dialect: Dialect, updates: &[&Update]) -> Result<Vec<Statem
         statements.push(dialect.statement(|sql| sql.delete(&rows_in(sql, new_state))));
     }
     Ok(statements)
+}
+
+/// Lets rejected deliveries run again although an attempt has committed early, which leaves a marker in the inbox.
+fn delete_markers(sql: &Sql, updates: &[&Update]) -> String {
+    let deliveries = table_of(sql, updates.iter().copied());
+    let is_rejected = format!(
+        "{} AND d.quarantine_reason = 'permanent'",
+        is_expected(sql, updates, Some(DeliveryState::Quarantined))
+    );
+    let marker = "substr(concat('_running.', d.subscriber,
+        CASE WHEN d.give_up IS NULL THEN '' ELSE concat(':', d.seq) END), 1, 255)";
+
+    if sql.dialect == Dialect::MySql {
+        return format!(
+            "DELETE i FROM {deliveries} STRAIGHT_JOIN sendoff_inbox i FORCE INDEX (PRIMARY)
+                 ON i.consumer = {marker} AND i.source = d.source AND i.id = d.id
+              WHERE {is_rejected}"
+        );
+    }
+    format!(
+        "DELETE FROM sendoff_inbox WHERE (consumer, source, id) IN (
+             SELECT {marker}, d.source, d.id FROM {deliveries} WHERE {is_rejected})"
+    )
 }
 
 /// Makes a give-up delivery for each of the `rows` whose subscriber has a give-up handler.

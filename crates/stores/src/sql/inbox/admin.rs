@@ -11,6 +11,7 @@ use sendoff_core::store::{Which, clean_error};
 use sendoff_core::time::whole_micros;
 use sendoff_core::{ErrorKind, Message, Result};
 
+use super::guard::DELETE_RECORD;
 use super::{Dialect, InboxTables, Statement};
 use crate::sql::value::{Fields, Value};
 
@@ -151,12 +152,43 @@ pub(crate) async fn quarantined(
 }
 
 pub(crate) async fn requeue<T: InboxTables>(tables: &T, which: &WhichDelivery) -> Result<u64> {
+    delete_markers(tables, which).await?;
+
     let sql = format!(
         "UPDATE sendoff_inbox_quarantine SET requeued_at = {}
           WHERE requeued_at IS NULL AND {SELECTED}",
         T::DIALECT.now
     );
     tables.write_inbox("requeueing deliveries", vec![Statement::new(sql, selection(which))]).await
+}
+
+/// Lets rejected messages run again although an attempt has [committed early](super::guard).
+async fn delete_markers(tables: &impl InboxTables, which: &WhichDelivery) -> Result<()> {
+    const OPERATION: &str = "requeueing deliveries";
+
+    // The range of `_running.` has few rows. The rest of such a name is the start of the consumer's.
+    let search = format!(
+        "SELECT i.consumer, i.source, i.id FROM sendoff_inbox i
+          WHERE i.consumer > '_running.' AND i.consumer < '_running/' AND EXISTS (
+                SELECT 1 FROM sendoff_inbox_quarantine q
+                 WHERE substr(q.consumer, 1, 246) = substr(i.consumer, 10) AND q.source = i.source AND q.id = i.id
+                   AND q.reason = 'permanent' AND q.requeued_at IS NULL AND {SELECTED})
+          LIMIT 500"
+    );
+    let delete = |mut row: Fields| {
+        let key: [Value; 3] = std::array::from_fn(|_| Value::Text(text(&mut row)));
+        Statement::new(DELETE_RECORD, key)
+    };
+
+    loop {
+        let markers =
+            tables.read_inbox(OPERATION, Statement::new(&search, selection(which))).await?;
+        let deletes = Vec::from_iter(markers.into_iter().map(delete));
+
+        if deletes.is_empty() || tables.write_inbox(OPERATION, deletes).await? == 0 {
+            return Ok(());
+        }
+    }
 }
 
 pub(crate) async fn discard(tables: &impl InboxTables, which: &WhichDelivery) -> Result<u64> {

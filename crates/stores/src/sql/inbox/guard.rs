@@ -1,14 +1,17 @@
-//! Keeps a handler from committing its message's inbox record before its work is done.
+//! Keeps a retry from repeating writes that a handler has committed early.
 //!
-//! MySQL and SQLite cannot refuse a commit. So the record has another consumer's name while the
-//! handler runs, and the transaction keeps its lock on the real one.
+//! MySQL and SQLite cannot refuse a commit. So while the handler runs, a marker replaces the
+//! message's inbox record, and the transaction keeps its lock on the record. An early commit
+//! stores the marker, and an attempt that finds it refuses the message.
 
 use sendoff_core::Message;
 use sendoff_core::consumer::{DeliveryClaim, HandlerError, StepError};
-use sendoff_core::inbox::ConsumerName;
-use uuid::Uuid;
+use sendoff_core::inbox::{CONSUMER_BYTES_MAX, ConsumerName};
 
 use crate::sql::delivery::{Dialect, Statement, application};
+
+pub(crate) const DELETE_RECORD: &str =
+    "DELETE FROM sendoff_inbox WHERE consumer = ? AND source = ? AND id = ?";
 
 pub(crate) const RENAME: &str =
     "UPDATE sendoff_inbox SET consumer = ? WHERE consumer = ? AND source = ? AND id = ?";
@@ -18,6 +21,16 @@ pub(crate) const CHECK_CLAIM: &str =
     "SELECT 1 FROM sendoff_outbox_delivery WHERE seq = ? AND claim + 0 = ?";
 
 pub(crate) const KEEP_RESULT: &str = "REPLACE INTO sendoff_barrier_result VALUES (?, ?, ?, ?)";
+
+/// Parts of the errors with which MySQL and SQLite roll a transaction back by themselves.
+const ROLLBACK_ERRORS: [&str; 6] = [
+    "Deadlock found",
+    "Record has changed",
+    "Lock wait timeout",
+    "disk is full",
+    "disk I/O error",
+    "interrupted",
+];
 
 /// The statement that keeps the result that the handler has set for its delivery, if any.
 pub(crate) fn keep_delivery_result(
@@ -29,25 +42,51 @@ pub(crate) fn keep_delivery_result(
 }
 
 pub(crate) struct Guard<'a> {
-    running: String,
+    marker: String,
     consumer: &'a ConsumerName,
     message: &'a Message,
 }
 
 impl<'a> Guard<'a> {
     pub(crate) fn new(consumer: &'a ConsumerName, message: &'a Message) -> Self {
-        Self { running: format!("_running.{}", Uuid::now_v7().simple()), consumer, message }
+        let mut marker = format!("_running.{consumer}");
+        marker.truncate(marker.floor_char_boundary(CONSUMER_BYTES_MAX));
+        Self { marker, consumer, message }
     }
 
-    /// The parameters of [`RENAME`] before the handler.
-    pub(crate) fn hide(&self) -> [&str; 4] {
-        [&self.running, self.consumer.as_str(), self.message.source(), self.message.id()]
+    /// The marker's key, to insert before the handler.
+    pub(crate) fn marker(&self) -> [&str; 3] {
+        [&self.marker, self.message.source(), self.message.id()]
+    }
+
+    /// The parameters of [`DELETE_RECORD`] before the handler.
+    pub(crate) fn record(&self) -> [&str; 3] {
+        [self.consumer.as_str(), self.message.source(), self.message.id()]
     }
 
     /// The parameters of [`RENAME`] after the handler. It finds no row after a rollback.
     pub(crate) fn restore(&self) -> [&str; 4] {
-        [self.consumer.as_str(), &self.running, self.message.source(), self.message.id()]
+        [self.consumer.as_str(), &self.marker, self.message.source(), self.message.id()]
     }
+
+    /// The error of an attempt that finds the marker.
+    pub(crate) fn committed_earlier(&self) -> StepError {
+        StepError::Handler(HandlerError::permanent(format!(
+            "an earlier attempt may have committed some of its writes; check them, and requeue the \
+             message or delete its inbox row for the consumer {}",
+            self.marker
+        )))
+    }
+}
+
+/// Whether the handler may have written after a rollback, which it has not if it passes on the error that caused one.
+///
+/// If so, insert the marker again. It commits by itself exactly if such writes did.
+pub(crate) fn may_have_gone_on(error: &StepError) -> bool {
+    let StepError::Handler(error) = error else { return false };
+
+    let text = error.to_string();
+    !ROLLBACK_ERRORS.iter().any(|part| text.contains(part))
 }
 
 pub(crate) fn rolled_back() -> StepError {

@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use rusqlite::{Connection, OpenFlags, Transaction, TransactionBehavior};
+use rusqlite::{Connection, OpenFlags, Transaction, TransactionBehavior, params_from_iter};
 use sendoff_core::consumer::{DeliveryClaim, Handled, HandlerError, Step, StepError};
 use sendoff_core::inbox::{ConsumerName, Inbox};
 use sendoff_core::worker::in_context;
@@ -34,10 +34,12 @@ use sendoff_core::{Error, ErrorKind, Message};
 use super::error::kind_of;
 use crate::sql::delivery::Dialect;
 use crate::sql::inbox::guard::{
-    CHECK_CLAIM, Guard, KEEP_RESULT, RENAME, claim_lost, keep_delivery_result, rolled_back,
+    CHECK_CLAIM, DELETE_RECORD, Guard, KEEP_RESULT, RENAME, claim_lost, keep_delivery_result,
+    may_have_gone_on, rolled_back,
 };
 use crate::sql::step::Transact;
 use crate::sqlite::delivery::values;
+use crate::sqlite::sql::ADMIT;
 use crate::sqlite::value;
 
 #[cfg(feature = "sqlx-0_9-sqlite")]
@@ -146,20 +148,35 @@ where
         if !Inbox::admit_blocking(&transaction, consumer, message).map_err(failed)? {
             return Ok(Handled::Repeat);
         }
+
         let guard = Guard::new(consumer, message);
-        let rename = |names: [&str; 4]| transaction.prepare_cached(RENAME)?.execute(names);
-        rename(guard.hide()).map_err(failed)?;
+        let execute = |sql: &str, names: &[&str]| {
+            let mut statement = transaction.prepare_cached(sql).map_err(failed)?;
+            statement.execute(params_from_iter(names)).map_err(failed)
+        };
+        if execute(ADMIT, &guard.marker())? == 0 {
+            return Err(guard.committed_earlier());
+        }
+        execute(DELETE_RECORD, &guard.record())?;
+
         claim.inspect(|claim| claim.begin());
-        (self.handler)(&transaction, message)
-            .map_err(|error| StepError::of_handler(error, OPERATION, outage))?;
-        if !still.load(Ordering::SeqCst) {
+        let mut finished = (self.handler)(&transaction, message)
+            .map_err(|error| StepError::of_handler(error, OPERATION, outage));
+
+        if finished.is_ok() && !still.load(Ordering::SeqCst) {
             let late = HandlerError::retry("timed out; it was not committed");
-            return Err(StepError::Handler(late));
+            finished = Err(StepError::Handler(late));
         }
+        if finished.is_ok() && execute(RENAME, &guard.restore())? == 0 {
+            finished = Err(rolled_back());
+        }
+        if finished.as_ref().is_err_and(may_have_gone_on) {
+            // The handler's error says more than one about a broken connection.
+            let _ = execute(ADMIT, &guard.marker());
+        }
+        finished?;
+
         transaction.execute_batch(REOPEN).map_err(failed)?;
-        if rename(guard.restore()).map_err(failed)? == 0 {
-            return Err(rolled_back());
-        }
         let is_held = |claim: &DeliveryClaim| {
             transaction.prepare_cached(CHECK_CLAIM)?.exists([claim.seq, claim.token])
         };

@@ -13,10 +13,12 @@ use sqlx::{Executor, Sqlite, SqliteConnection, SqlitePool, Transaction};
 use super::{OPERATION, REOPEN};
 use crate::sql::delivery::Dialect;
 use crate::sql::inbox::guard::{
-    CHECK_CLAIM, Guard, KEEP_RESULT, RENAME, claim_lost, keep_delivery_result, rolled_back,
+    CHECK_CLAIM, DELETE_RECORD, Guard, KEEP_RESULT, RENAME, claim_lost, keep_delivery_result,
+    may_have_gone_on, rolled_back,
 };
 use crate::sql::step::Transact;
 use crate::sqlite::delivery::sqlx_query;
+use crate::sqlite::sql::ADMIT;
 
 /// Takes the write lock up front, since every step writes.
 const BEGIN: &str = "BEGIN IMMEDIATE";
@@ -92,15 +94,30 @@ where
             transaction.rollback().await.map_err(failed)?;
             return Ok(Handled::Repeat);
         }
+
         let guard = Guard::new(consumer, message);
-        rename(&mut transaction, guard.hide()).await?;
+        if execute(&mut transaction, ADMIT, &guard.marker()).await? == 0 {
+            transaction.rollback().await.map_err(failed)?;
+            return Err(guard.committed_earlier());
+        }
+        execute(&mut transaction, DELETE_RECORD, &guard.record()).await?;
+
         claim.inspect(|claim| claim.begin());
         let handled = (self.handler)(&mut transaction, message).await;
-        transaction.execute(REOPEN).await.map_err(failed)?;
-        handled.map_err(|error| StepError::of_handler(error, OPERATION, outage))?;
-        if rename(&mut transaction, guard.restore()).await? == 0 {
-            return Err(rolled_back());
+        let mut finished = handled.map_err(|error| StepError::of_handler(error, OPERATION, outage));
+
+        if finished.is_ok() {
+            let restored = execute(&mut transaction, RENAME, &guard.restore()).await;
+            finished =
+                restored.and_then(|rows| if rows == 0 { Err(rolled_back()) } else { Ok(()) });
         }
+        if finished.as_ref().is_err_and(may_have_gone_on) {
+            // The handler's error says more than one about a broken connection.
+            let _ = execute(&mut transaction, ADMIT, &guard.marker()).await;
+        }
+        transaction.execute(REOPEN).await.map_err(failed)?;
+        finished?;
+
         if let Some(claim) = claim {
             let check = sqlx::query(CHECK_CLAIM).bind(claim.seq).bind(claim.token);
             check
@@ -125,7 +142,11 @@ where
     }
 }
 
-async fn rename(connection: &mut SqliteConnection, names: [&str; 4]) -> Result<u64, StepError> {
-    let query = names.into_iter().fold(sqlx::query(RENAME), sqlx::query::Query::bind);
+async fn execute(
+    connection: &mut SqliteConnection,
+    sql: &'static str,
+    names: &[&str],
+) -> Result<u64, StepError> {
+    let query = names.iter().copied().fold(sqlx::query(sql), sqlx::query::Query::bind);
     Ok(query.execute(connection).await.map_err(failed)?.rows_affected())
 }

@@ -1,36 +1,52 @@
 package sendoff;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.nio.ByteBuffer;
+import java.nio.CharBuffer;
 import java.sql.SQLException;
-import java.util.UUID;
 
 /** One message's row in the inbox. */
 final class Admission {
     static final String ROW = " WHERE consumer = ? AND source = ? AND id = ?";
+    private static final int CONSUMER_BYTES_MAX = 255;
     private final Object[] key;
-    private final String placeholder = "_running." + UUID.randomUUID().toString().replace("-", "");
+    private final String marker;
 
     Admission(String consumer, String source, Object id) {
         key = new Object[] {Check.name("consumer", consumer), Check.text("source", source, 1024), Check.filled("id", id)};
+
+        // The encoder stops before a character that does not fit.
+        var name = ByteBuffer.allocate(CONSUMER_BYTES_MAX);
+        UTF_8.newEncoder().encode(CharBuffer.wrap("_running." + consumer), name, true);
+        marker = UTF_8.decode(name.flip()).toString();
     }
 
     boolean admit(Database db) throws SQLException {
+        return insert(db, key[0]);
+    }
+
+    /**
+     * MySQL cannot refuse a commit, so a marker replaces the row while the handler runs. The row's key stays locked.
+     * An early commit stores the marker, and an attempt that finds it refuses the message.
+     */
+    int markRunning(Database db) throws SQLException {
+        if (!insert(db, marker)) {
+            throw SendoffException.reject("an earlier attempt may have committed some of its writes; "
+                + "check them, and requeue the message or delete its inbox row for the consumer " + marker);
+        }
+        return db.update("DELETE FROM sendoff_inbox" + ROW, key);
+    }
+
+    /** Returns false if the marker was rolled back. */
+    boolean restore(Database db) throws SQLException {
+        return db.update("UPDATE sendoff_inbox SET consumer = ?" + ROW, key[0], marker, key[1], key[2]) == 1;
+    }
+
+    private boolean insert(Database db, Object consumer) throws SQLException {
         String insert = "INSERT INTO " + db.table("inbox") + " (consumer, source, id) VALUES (?, ?, ?) ON ";
         // On MySQL, a changed row counts as 2. An unchanged one would count as 1, like a new one.
         String conflict = db.isPostgres() ? "CONFLICT DO NOTHING" : "DUPLICATE KEY UPDATE handled_at = handled_at + 1";
-        return db.update(insert + conflict, key) == 1;
-    }
-
-    /** MySQL cannot refuse an early commit, so the row has another name while the handler runs. Its real key stays locked. */
-    void hide(Database db) throws SQLException {
-        rename(db, key[0], placeholder);
-    }
-
-    /** Returns false if the row was rolled back. */
-    boolean restore(Database db) throws SQLException {
-        return rename(db, placeholder, key[0]);
-    }
-
-    private boolean rename(Database db, Object from, Object to) throws SQLException {
-        return db.update("UPDATE sendoff_inbox SET consumer = ?" + ROW, to, from, key[1], key[2]) == 1;
+        return db.update(insert + conflict, consumer, key[1], key[2]) == 1;
     }
 }

@@ -1,7 +1,5 @@
 package sendoff;
 
-import static java.lang.System.Logger.Level.WARNING;
-
 import java.sql.SQLException;
 
 /** Keeps a message's admission from committing before its handler has finished. */
@@ -24,25 +22,22 @@ final class Guard implements AutoCloseable {
             // PostgreSQL runs a held cursor's query at COMMIT. This one fails, which turns an early COMMIT into a rollback.
             return db.update("DECLARE " + name + " CURSOR WITH HOLD FOR SELECT current_setting('a Sendoff handler must not commit')");
         }
-        admission.hide(db);
-        return db.update("SAVEPOINT " + name);
+        return admission.markRunning(db);
     }
 
     /** Lets the admission commit, or returns false if it was rolled back. */
     boolean finish(Database db) throws SQLException {
-        boolean isSameTransaction = release(db);
-        return db.isPostgres() ? isSameTransaction : admission.restore(db);
+        return db.isPostgres() ? release(db) : admission.restore(db);
     }
 
-    /** Returns false if the transaction has ended or failed since {@link #begin}. */
+    /** Closes PostgreSQL's cursor. Returns false if its transaction has ended or failed since {@link #begin}. */
     boolean release(Database db) throws SQLException {
         try {
-            db.update((db.isPostgres() ? "CLOSE " : "RELEASE SAVEPOINT ") + name);
+            if (db.isPostgres()) db.update("CLOSE " + name);
             return true;
         } catch (SQLException error) {
-            // No such cursor, an aborted transaction, or MySQL's missing savepoint.
-            if (!String.valueOf(error.getSQLState()).matches("34000|25P02|42000")) throw error;
-            if (!db.isPostgres()) Sendoff.LOG.log(WARNING, "a handler's transaction ended early; a retry repeats whatever it committed");
+            // No such cursor, or an aborted transaction.
+            if (!String.valueOf(error.getSQLState()).matches("34000|25P02")) throw error;
             return false;
         }
     }

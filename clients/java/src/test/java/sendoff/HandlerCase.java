@@ -123,11 +123,11 @@ class HandlerCase {
         CompletableFuture.anyOf(first, stuck).get(LIMIT_SECONDS, SECONDS);
         manager.setDefaultTimeout(TransactionDefinition.TIMEOUT_DEFAULT);
         if (expected.equals("failed")) {
-            assertEquals("applied", threads.submit(() -> deliver(List.of("write retry"))).get(LIMIT_SECONDS, SECONDS));
+            assertEquals(retry(), threads.submit(() -> deliver(List.of("write retry"))).get(LIMIT_SECONDS, SECONDS));
         }
         retried.complete(null);
         assertEquals(expected, first.get(LIMIT_SECONDS, SECONDS));
-        if (!expected.equals("rejected")) assertEquals("applied", deliver(List.of("throw")));
+        if (!expected.equals("rejected")) assertEquals(retry(), deliver(List.of("throw")));
         assertRows();
     }
 
@@ -138,6 +138,11 @@ class HandlerCase {
 
     String expected() {
         return isDoomedByJpa() ? "failed" : spec.get("first").asText();
+    }
+
+    /** What a later delivery reports. No case has its outcome {@code alone}, because JDBC begins again after a rollback. */
+    String retry() {
+        return spec.path("retry").asText("applied");
     }
 
     void assertRows() {

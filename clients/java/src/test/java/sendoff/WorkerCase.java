@@ -84,7 +84,7 @@ final class WorkerCase extends HandlerCase {
             Fixture.await(() -> hasGivenUp || List.of("before", "", "after").stream().noneMatch(end -> fixture.isPending(table + end)));
             retried.complete(null);
             firstEnded.get(LIMIT_SECONDS, SECONDS);
-            assertEquals(expected().equals("rejected"), hasGivenUp);
+            assertEquals(expected().equals("rejected") || retry().equals("rejected"), hasGivenUp);
             // A batch's failure, a postponement and a first lost connection use no attempt.
             boolean isFree = list("steps").stream().anyMatch(step -> step.matches("lose .*|postpone.*"));
             var failed = isBatch ? List.of(1, 1, 2) : List.of(1, isFree ? 1 : 2);
@@ -93,7 +93,7 @@ final class WorkerCase extends HandlerCase {
                 fixture.commitAll(message);
                 Fixture.await(() -> !fixture.isPending(table));
             }
-            assertEquals(expected().matches("failed|postponed") ? failed : List.of(1), attempts);
+            assertEquals(expected().matches("failed|postponed") && !hasGivenUp ? failed : List.of(1), attempts);
         }
         assertRows();
         var span = tracer.spans.stream().filter(each -> table.equals(each.attributes().get("messaging.message.id"))).findFirst();
