@@ -118,10 +118,13 @@ function suite({ name, dialect, open }: Driver): void {
     const [first] = await sent(client.pool, { topic: AWKWARD });
     const body = JSON.stringify({ item_name: AWKWARD });
     assert.deepEqual(first, { ...names, headers, body: Buffer.from(body), dueAt: null });
-    assert.deepEqual(await relay(), [
+    const published = await relay();
+    const qualified = published[2].source;
+    assert.match(qualified, /^app-[0-9a-f]{16}$/);
+    assert.deepEqual(published, [
       { ...names, headers, body },
       { id, source: "app", topic: "bytes", key: AWKWARD, headers: {}, body_base64: "AP9cJw==" },
-      { id: "7", source: "app", topic: "empty", key: AWKWARD, headers: {}, body: "" },
+      { id: "7", source: qualified, topic: "empty", key: AWKWARD, headers: {}, body: "" },
     ]);
   });
 

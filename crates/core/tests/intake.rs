@@ -77,6 +77,24 @@ async fn only_a_test_gives_it_the_outboxs_messages() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_outboxs_own_message_comes_back_with_its_stored_source() {
+    let fixture = Fixture::new().await;
+    let own = format!("app-{}", fixture.store.outbox_id().await.unwrap().unwrap());
+    for source in [own.as_str(), "app-0123456789abcdef"] {
+        fixture
+            .broker
+            .send(Message::builder(source, "orders").id("17").key("ada").build().unwrap());
+    }
+
+    fixture.worker(&["orders"]).build().unwrap().run(sleep(A_WHILE)).await;
+    let handled = fixture.handled.lock().unwrap();
+    assert_eq!(
+        Vec::from_iter(handled.iter().map(Message::source)),
+        ["app", "app-0123456789abcdef"]
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_record_is_no_command_tick_or_member() {
     let fixture = Fixture::new().await;
     let member =

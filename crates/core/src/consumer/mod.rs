@@ -25,7 +25,6 @@ mod background;
 mod backlog;
 mod checkpoint;
 mod crashes;
-mod default_source;
 mod engine;
 mod feed;
 mod isolation;

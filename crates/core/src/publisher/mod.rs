@@ -148,6 +148,12 @@ pub trait Publisher: fmt::Debug + Send + Sync + 'static {
         0
     }
 
+    /// Whether it handles messages for the outbox's own application, and so gets their sources as they
+    /// are stored. For other publishers, a relay adds the outbox's id to a default source.
+    fn is_local(&self) -> bool {
+        false
+    }
+
     /// Flushes and closes. The publisher's owner calls it after all relays using it have stopped.
     async fn close(&self) {}
 }

@@ -24,6 +24,7 @@ mod once;
 pub(crate) mod pace;
 mod periodic;
 mod policy;
+pub(crate) mod qualifier;
 mod receive;
 mod report;
 mod rival;
@@ -55,6 +56,8 @@ pub(crate) use lanes::RootReads;
 pub use load::Load;
 pub use once::{Once, OnceEnd};
 pub use policy::{Hold, Override, Policies, Policy, PolicyChange};
+#[doc(hidden)]
+pub use qualifier::with_plain_source;
 pub use receive::Receiver;
 pub(crate) use report::emit;
 pub use report::{Alert, Progress, Readiness, RelayCounters, Report, ReportHook};
@@ -70,7 +73,7 @@ use self::sweep::final_sweep;
 use crate::error::Result;
 use crate::outbox::Wake;
 use crate::publisher::Publisher;
-use crate::store::{OutboxAdmin, OutboxStore, RelayId, Stats};
+use crate::store::{FetchResult, OutboxAdmin, OutboxStore, RelayId, Stats};
 use crate::time::Clock;
 
 /// Publishes a store's committed messages to one or more targets.
@@ -120,6 +123,7 @@ pub(crate) struct Parts {
     pub(crate) gate: Option<Arc<dyn Gate>>,
     pub(crate) tasks: Option<Arc<dyn Publisher>>,
     pub(crate) members: Box<members::Members>,
+    pub(crate) qualifier: qualifier::Qualifier,
     pub(crate) subscribers: subscribers::Registry,
     pub(crate) root_reads: Box<RootReads>,
 }
@@ -134,6 +138,14 @@ impl Parts {
         }
         self.settings = self.settings.bounded_by_hold();
         Ok(self)
+    }
+
+    /// Reads the outbox's id if one of the rows cannot be published without it.
+    async fn prepare_sources(&self, fetched: &FetchResult) -> Result<()> {
+        if self.qualifier.must_load(&self.routes, fetched.rows.iter().map(|row| &row.content)) {
+            Box::pin(self.qualifier.load(self.store.member_store())).await?;
+        }
+        Ok(())
     }
 
     fn detector(&self) -> StallDetector {
@@ -246,6 +258,7 @@ impl<R> RelayBuilder<R> {
             gate: None,
             tasks: None,
             members: Box::default(),
+            qualifier: qualifier::Qualifier::default(),
             subscribers: subscribers::Registry::default(),
             root_reads: Box::default(),
         };

@@ -157,6 +157,10 @@ where
         ADDRESS
     }
 
+    fn is_local(&self) -> bool {
+        true
+    }
+
     async fn publish(&self, message: &Message) -> Result<(), PublishError> {
         // Cloning shares the body instead of copying it.
         (self.0)(Arc::new(message.clone())).await

@@ -6,7 +6,8 @@ use sendoff_repo_checks::{Tree, Violations};
 const STORE: &str = "crates/stores/src/postgres/";
 
 /// Prefixes of string literals that are values rather than object names.
-const VALUES: [&str; 3] = ["'sendoff.barrier'", "'sendoff-barrier", "'sendoff-batch'"];
+const VALUES: [&str; 4] =
+    ["'sendoff.barrier'", "'sendoff-barrier", "'sendoff-batch'", "'sendoff', 'sql'"];
 /// SQL functions that take an object name as a string.
 const TAKE_NAMES: [&str; 5] =
     ["to_regclass(", "to_regnamespace(", "to_regproc(", "to_regrole(", "nextval("];

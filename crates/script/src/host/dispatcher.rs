@@ -185,6 +185,10 @@ impl Publisher for Dispatcher {
         &self.address
     }
 
+    fn is_local(&self) -> bool {
+        true
+    }
+
     fn limits(&self) -> PublisherLimits {
         PublisherLimits { in_flight_max: self.in_flight_max, ..PublisherLimits::default() }
     }

@@ -123,6 +123,7 @@ pub(super) const MIGRATIONS: [(u32, &str); 17] = [
         17,
         concat!(
             include_str!("migrations/0017_identity.sql"),
+            include_str!("migrations/0017_sources.sql"),
             include_str!("migrations/0017_barrier_outcome.sql"),
         ),
     ),

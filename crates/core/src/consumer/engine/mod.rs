@@ -13,7 +13,6 @@ use tokio::time::Instant;
 use self::withdrawal::Flow;
 use super::background::{Background, RequeuePoll};
 use super::checkpoint::Checkpoints;
-use super::default_source::DefaultSource;
 use super::outage::Outage;
 use super::port::Delivery;
 use super::queues::{KeyQueues, Position};
@@ -132,7 +131,6 @@ struct Engine {
     recovery_timer: tokio::time::Interval,
     overdue_timer: tokio::time::Interval,
     revocation_timer: tokio::time::Interval,
-    default_source: DefaultSource,
 }
 
 impl Engine {
@@ -163,7 +161,6 @@ impl Engine {
             recovery_timer: timer(RECOVERY_CHECK_EVERY),
             overdue_timer: timer(OVERDUE_CHECK_EVERY),
             revocation_timer: timer(REVOCATION_CHECK_EVERY),
-            default_source: DefaultSource::default(),
             parts,
         }
     }
@@ -296,7 +293,6 @@ impl Engine {
     fn enqueue(&mut self, delivery: Delivery) {
         let position = Position::Broker(delivery.position);
         let is_last_chance = self.parts.subscription.is_last_chance(&delivery);
-        self.default_source.check(self.parts.name.as_str(), &delivery);
 
         self.queues.deliver(delivery, self.ordered());
         if is_last_chance {

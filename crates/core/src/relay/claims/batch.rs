@@ -165,6 +165,7 @@ impl BatchRelay {
             attempts_max: settings.attempts_max,
             attempts: Attempts::default(),
             members: Box::default(),
+            qualifier: Default::default(),
             suspects: Default::default(),
             mode: Mode::Batch,
         };

@@ -97,7 +97,14 @@ impl Cycle {
         // Always asked, because a store without row locks hands rows over during a claim.
         match self.delivery.store.claim_except(&request, &excluded).await? {
             Some(claimed) if excluded.is_everything() => self.release(claimed).await.map(|()| None),
-            claimed => Ok(claimed),
+            Some(claimed) => {
+                let Delivery { qualifier, routes, store, .. } = &self.delivery;
+                if qualifier.must_load(routes, claimed.rows().iter().map(|row| &row.content)) {
+                    Box::pin(qualifier.load(store.member_store())).await?;
+                }
+                Ok(Some(claimed))
+            }
+            None => Ok(None),
         }
     }
 

@@ -228,11 +228,12 @@ impl<'a> Pipeline<'a> {
             return Some(result);
         }
 
+        let outgoing = self.delivery.outgoing(target, rows, messages);
         let result = match target.filter(|_| len > 1) {
             Some(target) => {
-                publish_run(&*self.delivery.routes.list()[target].publisher, messages, time).await
+                publish_run(&*self.delivery.routes.list()[target].publisher, &outgoing, time).await
             }
-            None => match self.delivery.publish(target, &messages[0], time).await {
+            None => match self.delivery.publish(target, &outgoing[0], time).await {
                 Ok(()) => RunResult::confirmed(1),
                 Err(error) => RunResult::failed(0, error),
             },

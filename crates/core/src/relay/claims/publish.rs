@@ -15,6 +15,7 @@ use crate::message::Message;
 use crate::publisher::PublishError;
 use crate::relay::guard;
 use crate::relay::policy::Hold;
+use crate::relay::qualifier::Qualifier;
 use crate::relay::report::Report;
 use crate::relay::route::Routes;
 use crate::relay::run::{is_unanswered, timed_out};
@@ -42,6 +43,7 @@ pub(super) struct Delivery {
     pub(super) attempts_max: Option<u32>,
     pub(super) attempts: Attempts,
     pub(super) members: Box<PublishCheck>,
+    pub(super) qualifier: Qualifier,
     /// By target, from its first failure on.
     pub(super) suspects: Mutex<HashMap<Option<usize>, Suspects<u64>>>,
 }
@@ -256,6 +258,20 @@ impl Delivery {
             return Box::pin(self.members.verdict(&context, &seqs, messages)).await;
         }
         publishes::Verdict::Publish
+    }
+
+    /// The messages of the first rows, as their target must get them.
+    pub(super) fn outgoing(
+        &self,
+        target: Option<usize>,
+        rows: &[&ClaimedRow],
+        messages: &[Arc<Message>],
+    ) -> Vec<Arc<Message>> {
+        let Some(target) = target else { return messages.to_vec() };
+        let publisher = &*self.routes.list()[target].publisher;
+
+        let pairs = rows.iter().zip(messages);
+        pairs.map(|(row, message)| self.qualifier.outgoing(publisher, row.seq, message)).collect()
     }
 
     pub(super) async fn publish(

@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::Notify;
 
 use super::engine;
+use crate::relay::qualifier::Qualifier;
 use crate::relay::subscribers::Registry;
 use crate::relay::{Parts, Policies, RelayCounters, Routes};
 use crate::store::Reading;
@@ -77,5 +78,6 @@ fn reading_by_lane(parts: &Parts) -> Parts {
         members: Box::default(),
         subscribers: Registry::default(),
         root_reads: Box::new(RootReads::ended()),
+        qualifier: Qualifier::default(),
     }
 }

@@ -282,6 +282,12 @@ pub trait DeliveryStore: MemberStore + SubscriberAdmin + fmt::Debug + 'static {
         Ok(None)
     }
 
+    /// The last row that is still in the outbox from before it got its id, or 0.
+    #[doc(hidden)]
+    async fn last_seq_before_id(&self) -> Result<i64> {
+        Ok(0)
+    }
+
     /// The query that tells whether another connection reaches this store's database, if there is one.
     fn location_query(&self) -> Option<LocationQuery> {
         None

@@ -12,6 +12,7 @@
 //! and the broker divides the partitions.
 
 mod gate;
+mod own_records;
 mod room;
 mod routing;
 mod step;

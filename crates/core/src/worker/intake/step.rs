@@ -9,6 +9,7 @@ use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
 use super::gate::Gate;
+use super::own_records::OwnRecords;
 use super::routing::{Routed, route};
 use super::store_of;
 use super::tally::Tally;
@@ -29,6 +30,7 @@ pub(super) struct IntakeStep {
     setup: Arc<Setup>,
     intake: Arc<Intake>,
     own: Subscribers,
+    own_records: OwnRecords,
     arrivals: mpsc::Sender<Arrival>,
     may_drop_at: Instant,
     tally: Mutex<Tally>,
@@ -47,6 +49,7 @@ impl IntakeStep {
             setup: Arc::clone(setup),
             intake: Arc::clone(intake),
             own: setup.own(),
+            own_records: OwnRecords::default(),
             arrivals,
             may_drop_at: Instant::now() + wait,
             tally: Mutex::default(),
@@ -71,6 +74,8 @@ impl IntakeStep {
     }
 
     async fn store(&self, records: &[Arc<Message>]) -> Result<()> {
+        let records = &self.own_records.restore(&self.setup.store, records).await?;
+
         loop {
             let may_drop = Instant::now() >= self.may_drop_at;
             let registry = self.read_registry().await?;

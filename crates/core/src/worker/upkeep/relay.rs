@@ -52,6 +52,7 @@ fn build(setup: &Setup, subscribers: Registry) -> Result<Relay> {
         gate: None,
         tasks: None,
         members: Box::default(),
+        qualifier: Default::default(),
         subscribers,
         root_reads: Box::new(RootReads::ended()),
     };

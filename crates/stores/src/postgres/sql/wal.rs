@@ -337,3 +337,6 @@ impl Change<'_> {
         }
     }
 }
+
+/// When the outbox got its id.
+pub(in crate::postgres) const ID_MADE_AT: &str = "SELECT i.made_at FROM sendoff.outbox_identity i";

@@ -4,11 +4,12 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use sendoff_core::relay::with_plain_source;
 use sendoff_core::time::Timestamp;
 use sendoff_core::{Error, ErrorKind, Result};
 use tokio_postgres::Row;
 
-use super::connection::Changes;
+use super::connection::{Changes, OPERATION};
 use super::logical::{Envelope, SOURCE, UNTRUSTED_SOURCE, USUAL_PREFIX};
 use super::pgoutput::{Event, parse};
 use super::project::Projection;
@@ -16,6 +17,7 @@ use super::queue::{Change, Position};
 use super::relation::Table;
 use super::source::Source;
 use super::spill::{Payload, Record, Undecodable};
+use crate::postgres::sql::wal as sql;
 use crate::postgres::wire::Time;
 
 pub(super) struct Decoder<'a> {
@@ -30,12 +32,17 @@ pub(super) struct Decoder<'a> {
     in_transaction: bool,
     xid: u32,
     committed_at: Time,
+    /// An earlier commit's messages may have been published before the outbox had its id.
+    id_made_at: Timestamp,
     age: Duration,
     warned: bool,
 }
 
 impl<'a> Decoder<'a> {
     pub(super) async fn new(source: &'a Source, facts: &Row, lsn: i64) -> Result<Self> {
+        let identity = source.writes.read(OPERATION, sql::ID_MADE_AT, &[]).await?.pop();
+        let id_made_at = identity.map_or(Timestamp::MIN, |row| row.get::<_, Time>(0).0);
+
         Ok(Self {
             prefix: source.prefix().await?,
             source,
@@ -45,6 +52,7 @@ impl<'a> Decoder<'a> {
             in_transaction: false,
             xid: 0,
             committed_at: Time(Timestamp::MAX),
+            id_made_at,
             age: Duration::ZERO,
             warned: false,
         })
@@ -136,7 +144,14 @@ impl<'a> Decoder<'a> {
     fn count(&mut self, payload: Option<Payload>) -> Option<Change> {
         let position = self.next;
         self.next.ordinal += 1;
-        let record = Record::new(payload?, self.committed_at);
+
+        let payload = match payload? {
+            Payload::Message(message) if self.committed_at.0 < self.id_made_at => {
+                Payload::Message(with_plain_source(&message))
+            }
+            payload => payload,
+        };
+        let record = Record::new(payload, self.committed_at);
         Some(Change { position, xid: self.xid, age: self.age, record })
     }
 

@@ -269,6 +269,10 @@ impl DeliveryStore for Deliveries {
         identity::outbox_id(self).await.map(Some)
     }
 
+    async fn last_seq_before_id(&self) -> Result<i64> {
+        identity::last_seq_before_id(self).await
+    }
+
     fn location_query(&self) -> Option<LocationQuery> {
         Some(location::query(self.dialect))
     }

@@ -88,10 +88,16 @@ pub(in crate::sqlite) const RETAINED_IS_PENDING: &str = "SELECT c.n, EXISTS (
 pub(in crate::sqlite) const PAIR_FORGET: &str = "DELETE FROM sendoff_message_key
     WHERE (id, source) = (SELECT id, source FROM sendoff_kept WHERE n = ?1)";
 
-/// Reinserts the retained message whose `n` is ?1 into the outbox.
+/// Reinserts the retained message whose `n` is ?1 into the outbox. One that is older than the outbox's id
+/// keeps the source that it was first published with.
 pub(in crate::sqlite) const RESEND: &str =
     "INSERT INTO sendoff_outbox (id, source, topic, key, headers, body)
-     SELECT id, source, topic, key, headers, body FROM sendoff_kept WHERE n = ?1";
+     SELECT id, source, topic, key,
+            CASE WHEN source IN ('app', 'sql', 'sendoff') AND json_valid(headers)
+                  AND created_at < (SELECT made_at FROM sendoff_outbox_identity)
+                 THEN json_patch(headers, '{\"sendoff-plain-source\":\"true\"}') ELSE headers END,
+            body
+       FROM sendoff_kept WHERE n = ?1";
 
 pub(in crate::sqlite) const RESENT_WRITE: &str =
     "INSERT OR IGNORE INTO sendoff_resent (seq) VALUES (?1)";

@@ -251,6 +251,7 @@ impl Parts {
             attempts_max: self.settings.attempts_max,
             attempts: Attempts::default(),
             members: Box::default(),
+            qualifier: Default::default(),
             suspects: Default::default(),
         };
         let pacing = match self.hold {

@@ -87,6 +87,7 @@ impl Call {
         let response = self.parts.subscribers.fetch(store, &self.request).await?;
         self.check.after_fetch(store).await?;
         if !self.request.background {
+            self.parts.prepare_sources(&response).await?;
             self.parts.subscribers.refresh(store, &self.parts.routes, &response).await?;
         }
 

@@ -48,6 +48,7 @@ pub(super) fn begin(
     Some(async move {
         let read = async {
             let response = parts.store.fetch_held(&request).await?;
+            parts.prepare_sources(&response).await?;
             parts
                 .subscribers
                 .refresh(&*parts.store, &parts.routes, &response)

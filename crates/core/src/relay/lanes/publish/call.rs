@@ -91,17 +91,18 @@ pub(super) struct Call {
 }
 
 impl Call {
-    /// Publishes one message, or runs an internal task.
+    /// Publishes one message, or runs an internal task. `member` is the stored message, if it may belong to a batch.
     pub(super) async fn single(
         self,
         parts: Arc<Parts>,
         seq: i64,
         message: Arc<Message>,
+        member: Option<Arc<Message>>,
         span: PublishSpan,
     ) -> Finished {
         let target = parts.routes.list().get(self.sink).map(|target| &target.publisher);
         if target.is_some() {
-            match parts.check_members(&[seq], std::slice::from_ref(&message)).await {
+            match parts.check_members(&[seq], member.as_slice()).await {
                 Verdict::Publish => {}
                 Verdict::Skip => {
                     span.end(None);
@@ -157,7 +158,11 @@ impl Call {
         async move {
             let ended = match parts.check_members(&seqs, &messages).await {
                 Verdict::Publish => {
-                    self.bounded(publish_run(&*publisher, &messages, Duration::MAX)).await
+                    let outgoing =
+                        Vec::from_iter(seqs.iter().zip(&messages).map(|(seq, message)| {
+                            parts.qualifier.outgoing(&*publisher, *seq, message)
+                        }));
+                    self.bounded(publish_run(&*publisher, &outgoing, Duration::MAX)).await
                 }
                 Verdict::Skip | Verdict::Postpone(_) => None,
             };

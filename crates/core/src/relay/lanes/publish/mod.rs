@@ -147,11 +147,16 @@ impl Publishing {
                     .extend(sink.publisher().map(|to| call.clone().run(parts, to, rows).boxed()));
             } else {
                 self.parts.progress.begun(1);
+                let member = may_be_member(&message).then(|| Arc::clone(&message));
+                let message = match sink.publisher() {
+                    Some(to) => self.parts.qualifier.outgoing(&**to, seq, &message),
+                    None => message,
+                };
                 let (message, span) = PublishSpan::begin(message, sink.address());
                 // Batched deadlines must not decrease, so a topic with its own timeout goes singly.
                 // So does a member, which first waits for the check of its barrier.
                 let own = sink.timeout_of(message.topic());
-                if own == timeout && !may_be_member(&message) {
+                if own == timeout && member.is_none() {
                     let term = term.clone();
                     let pending = Pending {
                         sink: index,
@@ -165,8 +170,9 @@ impl Publishing {
                     batch.push((self.batched.begin(pending), message));
                 } else {
                     let call = Call { timeout: own, ..call.clone() };
-                    self.calls
-                        .push(call.single(Arc::clone(&self.parts), seq, message, span).boxed());
+                    self.calls.push(
+                        call.single(Arc::clone(&self.parts), seq, message, member, span).boxed(),
+                    );
                 }
             }
         }
@@ -213,7 +219,7 @@ impl Publishing {
                         continue;
                     };
                     let parts = Arc::clone(&self.parts);
-                    self.calls.push(call.clone().single(parts, seq, message, span).boxed());
+                    self.calls.push(call.clone().single(parts, seq, message, None, span).boxed());
                 }
             }
             Err(_) => {

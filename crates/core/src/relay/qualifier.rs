@@ -1,0 +1,198 @@
+//! Adds the outbox's id to a default source when a message leaves the database.
+//!
+//! Source and id identify a message at every broker and inbox. Two services that keep a default source
+//! and choose the same id would otherwise be taken for each other's duplicates.
+
+use std::sync::{Arc, OnceLock};
+
+use uuid::Uuid;
+
+use super::Routes;
+use super::subscribers::NO_TARGET;
+use crate::error::Result;
+use crate::message::{Headers, Message, StoredMessage};
+use crate::publisher::Publisher;
+use crate::store::Content;
+use crate::store::delivery::DeliveryStore;
+
+/// The defaults of the clients, the SQL functions and the command.
+const DEFAULT_SOURCES: [&str; 3] = ["app", "sql", "sendoff"];
+
+/// Marks a message that is older than the outbox's id, but has a later seq because it was resent or
+/// read from the WAL. The header is not published.
+const PLAIN_SOURCE_HEADER: &str = "sendoff-plain-source";
+
+#[derive(Default)]
+pub(crate) struct Qualifier {
+    /// Read when the first message needs it. `None` if the store has no id.
+    outbox: OnceLock<Option<Outbox>>,
+}
+
+struct Outbox {
+    id: String,
+    /// A row up to this seq may have been published already, so it keeps its source.
+    last_earlier_seq: i64,
+}
+
+impl Qualifier {
+    /// Whether [`Self::load`] must succeed before any of these rows is published.
+    pub(super) fn must_load<'a>(
+        &self,
+        routes: &Routes,
+        mut rows: impl Iterator<Item = &'a Content>,
+    ) -> bool {
+        self.outbox.get().is_none()
+            && routes.list().iter().any(|target| is_outside(&*target.publisher))
+            && rows.any(|row| matches!(row, Content::Message(message) if may_clash(message)))
+    }
+
+    pub(super) async fn load(&self, store: Option<Arc<dyn DeliveryStore>>) -> Result<()> {
+        let mut outbox = None;
+        if let Some(store) = store
+            && let Some(id) = store.outbox_id().await?
+        {
+            outbox = Some(Outbox { id, last_earlier_seq: store.last_seq_before_id().await? });
+        }
+
+        self.outbox.get_or_init(|| outbox);
+        Ok(())
+    }
+
+    /// The stored message as `publisher` must get it.
+    pub(super) fn outgoing(
+        &self,
+        publisher: &dyn Publisher,
+        seq: i64,
+        message: &Arc<Message>,
+    ) -> Arc<Message> {
+        if message.headers().get(PLAIN_SOURCE_HEADER).is_some() {
+            let headers = message.headers().iter().filter(|(name, _)| *name != PLAIN_SOURCE_HEADER);
+            return Arc::new(message.with_headers(headers.collect()));
+        }
+
+        match self.outbox.get() {
+            Some(Some(outbox))
+                if seq > outbox.last_earlier_seq && may_clash(message) && is_outside(publisher) =>
+            {
+                let source = format!("{}-{}", message.source(), outbox.id);
+                changed(message, &source, message.headers().clone())
+            }
+            _ => Arc::clone(message),
+        }
+    }
+}
+
+/// Marks the message if a relay would otherwise qualify its source.
+#[must_use]
+pub fn with_plain_source(message: &Arc<Message>) -> Arc<Message> {
+    if !may_clash(message) {
+        return Arc::clone(message);
+    }
+
+    let mut headers = message.headers().clone();
+    headers.set(PLAIN_SOURCE_HEADER, "true");
+    changed(message, message.source(), headers)
+}
+
+/// The default source and the outbox's id, if the message's source has that form.
+pub(crate) fn split_qualified(message: &Message) -> Option<(&str, &str)> {
+    message.source().split_once('-').filter(|(source, _)| DEFAULT_SOURCES.contains(source))
+}
+
+/// The message as this outbox stored it, if it has come back through a broker.
+pub(crate) fn unqualified(message: &Arc<Message>, outbox_id: &str) -> Arc<Message> {
+    match split_qualified(message) {
+        Some((source, id)) if id == outbox_id => {
+            changed(message, source, message.headers().clone())
+        }
+        _ => Arc::clone(message),
+    }
+}
+
+fn is_outside(publisher: &dyn Publisher) -> bool {
+    !publisher.is_local() && publisher.address() != NO_TARGET
+}
+
+fn may_clash(message: &Message) -> bool {
+    DEFAULT_SOURCES.contains(&message.source()) && !is_generated(message.id())
+}
+
+/// Whether the id has a form that Sendoff generates, and so is unique without its source. Other
+/// UUIDs do not count, because two services may both name a message after the same order.
+fn is_generated(id: &str) -> bool {
+    Uuid::try_parse(id).is_ok_and(|uuid| uuid.get_version_num() == 7) || is_wal_position(id)
+}
+
+/// A commit's time in microseconds, its LSN and an ordinal.
+fn is_wal_position(id: &str) -> bool {
+    let is_hex = |part: &str| u64::from_str_radix(part, 16).is_ok();
+
+    id.split_once('-').is_some_and(|(time, rest)| {
+        time.len() == 13
+            && is_hex(time)
+            && rest.split_once('-').is_some_and(|(lsn, ordinal)| {
+                lsn.len() >= 6 && is_hex(lsn) && ordinal.parse::<u64>().is_ok()
+            })
+    })
+}
+
+fn changed(message: &Arc<Message>, source: &str, headers: Headers) -> Arc<Message> {
+    let restored = Message::restore(StoredMessage {
+        id: message.id(),
+        source,
+        topic: message.topic(),
+        key: message.key(),
+        headers,
+        body: message.body().clone(),
+        due_at: message.due_at(),
+    });
+
+    // The message was valid, and the new source is short.
+    restored.map_or_else(|_| Arc::clone(message), Arc::new)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::memory::MemoryPublisher;
+
+    fn message(source: &str, id: &str) -> Arc<Message> {
+        Arc::new(Message::builder(source, "orders").id(id).build().unwrap())
+    }
+
+    fn outgoing(seq: i64, message: &Arc<Message>) -> Arc<Message> {
+        let outbox = Outbox { id: "0a".to_owned(), last_earlier_seq: 5 };
+        let qualifier = Qualifier { outbox: OnceLock::from(Some(outbox)) };
+        qualifier.outgoing(&MemoryPublisher::new(), seq, message)
+    }
+
+    #[test]
+    fn only_a_later_chosen_id_under_a_default_source_is_qualified() {
+        for (seq, source, id, expected) in [
+            (6, "app", "17", "app-0a"),
+            (6, "sql", "2027-01-09", "sql-0a"),
+            (6, "sendoff", "3f2c1a9e-5b7d-4c1e-9a2b-6d8e0f1a2b3c", "sendoff-0a"),
+            (5, "app", "17", "app"),
+            (6, "shop", "17", "shop"),
+            (6, "app", &*Uuid::now_v7().to_string(), "app"),
+            (6, "sql", "307a1c2b3d4e5-16b3748-0", "sql"),
+        ] {
+            assert_eq!(outgoing(seq, &message(source, id)).source(), expected, "{id}");
+        }
+    }
+
+    #[test]
+    fn a_marked_message_leaves_as_it_was_stored() {
+        let stored = message("sql", "17");
+        assert_eq!(outgoing(6, &with_plain_source(&stored)), stored);
+    }
+
+    #[test]
+    fn only_its_own_outbox_takes_the_id_off() {
+        let stored = message("app", "17");
+        let published = outgoing(6, &stored);
+
+        assert_eq!(unqualified(&published, "0a"), stored);
+        assert_eq!(unqualified(&published, "0b"), published);
+    }
+}
