@@ -18,6 +18,8 @@ mod driver;
 #[cfg(feature = "dynamodb")]
 pub mod dynamodb;
 mod external;
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+mod key_expiry;
 #[cfg(feature = "mysql")]
 pub mod mysql;
 #[cfg(any(feature = "mysql", feature = "postgres"))]

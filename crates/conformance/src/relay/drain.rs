@@ -106,7 +106,7 @@ pub async fn a_short_lived_relay_sweeps_too<S: OutboxSubject>() -> Result<()> {
         let never = std::future::pending();
         let admin = harness.fixture.store.admin();
         harness.send(&["1"]).await?;
-        harness.fixture.subject.age_pairs(Duration::from_secs(90_000)).await?;
+        harness.fixture.subject.age_pairs(Duration::from_hours(7 * 24 + 25)).await?;
         match kind {
             "lanes" => {
                 let relay = Relay::builder(store.outbox(), target.clone()).build()?;

@@ -143,13 +143,13 @@ pub async fn a_newer_schema_that_only_added_is_used<S: OutboxSubject>() -> Resul
     Ok(())
 }
 
-/// Deduplication keys are swept after the 24-hour horizon, and not before.
+/// The key of a chosen id is swept after the 24-hour horizon and the inbox's seven days, and not before.
 pub async fn pairs_are_swept_after_their_horizon<S: OutboxSubject>() -> Result<()> {
     let fixture = Fixture::<S>::new().await?;
     fixture.send_keyed("k", &["1"]).await?;
     let owner = fixture.owner().await?;
     owner.drain().await?;
-    fixture.subject.age_pairs(HOUR * 23).await?;
+    fixture.subject.age_pairs(HOUR * (7 * 24 + 23)).await?;
     assert_eq!(fixture.store.outbox().sweep(1_000).await?, 0);
     let again = [message("1").build()?];
     let kind = fixture.store.admin().send_all(&again).await.err().map(|e| e.kind());
@@ -196,7 +196,7 @@ pub async fn a_sweep_is_bounded_and_reaches_everything<S: OutboxSubject>() -> Re
         .map(|row| owner.result(row, published(false)))
         .collect();
     owner.store.outbox().settle(&owner.id, &results).await?;
-    fixture.subject.age_pairs(HOUR * 25).await?;
+    fixture.subject.age_pairs(HOUR * (7 * 24 + 25)).await?;
     let mut swept = 0;
     for _ in 0..20 {
         let round = fixture.store.outbox().sweep(7).await?;

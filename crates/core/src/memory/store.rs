@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 use super::delivery::MemoryDeliveries;
 use super::row::{PlainRow, Stored};
-use super::shared::Shared;
+use super::shared::{Shared, later};
 use super::state::{ADDRESS, Pair, SCHEMA_VERSION, State};
 use super::transaction::MemoryTransaction;
 use crate::barrier::members::renew_for_task;
@@ -335,13 +335,34 @@ impl State {
         self.notifications += 1;
     }
 
+    /// An inbox would skip a new message with this id and source, so a send must still refuse it.
+    fn may_be_in_an_inbox(
+        &self,
+        id: &str,
+        source: &str,
+        sent_at: Timestamp,
+        before: Timestamp,
+    ) -> bool {
+        let is_generated = uuid::Uuid::try_parse(id).is_ok_and(|uuid| uuid.get_version_num() == 7);
+        let is_recent = later(sent_at, self.inbox.keep_for) >= before;
+
+        (is_recent && (!is_generated || !self.deliveries.topics.is_empty()))
+            || self
+                .deliveries
+                .rows
+                .values()
+                .any(|row| row.names.id == id && row.names.source == source)
+            || self.inbox.admitted.keys().any(|(_, of, known)| of == source && known == id)
+    }
+
     fn sweep(&mut self, before: Timestamp, rows_max: u32) -> u64 {
         let old: Vec<(String, String)> = self
             .pairs
             .iter()
-            .filter(
-                |(_, pair)| matches!(pair, Pair::Committed { sent_at, seq: None, .. } if *sent_at < before),
-            )
+            .filter(|((id, source), pair)| {
+                matches!(pair, Pair::Committed { sent_at, seq: None, .. }
+                    if *sent_at < before && !self.may_be_in_an_inbox(id, source, *sent_at, before))
+            })
             .map(|(pair, _)| pair.clone())
             .take(usize::try_from(rows_max).unwrap_or(usize::MAX))
             .collect();

@@ -10,6 +10,7 @@ use tokio_postgres::types::ToSql;
 use super::admin::count;
 use super::sql;
 use super::store::PostgresStore;
+use crate::key_expiry::outlasts_inboxes;
 use crate::sweep::Sweep;
 
 const OPERATION: &str = "sweeping the outbox";
@@ -63,12 +64,14 @@ impl PostgresStore {
     }
 
     async fn sweep_keys(&self, rows_max: i64) -> Result<u64> {
-        let horizon = whole_micros(self.connector.options().horizon);
-        let horizon = i64::try_from(horizon).unwrap_or(i64::MAX);
+        let horizon = self.connector.options().horizon;
+        let keeps_for_inboxes = outlasts_inboxes(horizon);
+        let horizon = i64::try_from(whole_micros(horizon)).unwrap_or(i64::MAX);
         let mut swept = 0;
         for _ in 0..KEY_PAGES_MAX {
             let page = rows_max - swept;
-            let rows = self.run_job(sql::SWEEP_KEYS, &[&page, &horizon]).await?;
+            let rows =
+                self.run_job(sql::SWEEP_KEYS, &[&page, &horizon, &keeps_for_inboxes]).await?;
             let (gone, seen): (i64, i64) =
                 rows.first().map_or((0, 0), |row| (row.get(0), row.get(1)));
             swept += gone;

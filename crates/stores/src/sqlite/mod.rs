@@ -79,6 +79,7 @@ mod fetch;
 mod file;
 mod history;
 mod inbox;
+mod key_sweep;
 mod lease;
 mod migrate;
 mod notifications;

@@ -17,7 +17,8 @@ use super::error::Failure;
 use super::store::SqliteStore;
 use super::worker::{Session, Worker, Written};
 use super::{
-    action, backlog, barrier, fetch, history, lease, pause, retention, settle, sql, stall,
+    action, backlog, barrier, fetch, history, key_sweep, lease, pause, retention, settle, sql,
+    stall,
 };
 use crate::sweep::Sweep;
 
@@ -136,10 +137,13 @@ impl OutboxStore for SqliteStore {
     }
 
     async fn sweep(&self, rows_max: u32) -> Result<u64> {
-        let cursor = Arc::clone(&self.sweep_cursor);
+        let cursors = Arc::clone(&self.key_cursors);
         let open = Arc::clone(&self.open_cursor);
         let jobs: [(&str, Job); 3] = [
-            ("message_keys", Box::new(move |session| settle::sweep(session, rows_max, &cursor))),
+            (
+                "message_keys",
+                Box::new(move |session| key_sweep::sweep(session, rows_max, &cursors)),
+            ),
             (
                 "retained",
                 Box::new(move |session| session.write(|tx| retention::sweep(tx, rows_max))),

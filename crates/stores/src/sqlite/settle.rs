@@ -1,7 +1,6 @@
-//! Writes publish results, and sweeps expired message keys.
+//! Writes publish results.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::{AtomicI64, Ordering};
 
 use rusqlite::{Connection, OptionalExtension};
 use sendoff_core::lane::Lane;
@@ -11,10 +10,6 @@ use super::error::Failure;
 use super::worker::Session;
 use super::{retention, sql};
 use crate::sql::outbox::later;
-
-/// A sweep scans at most this multiple of the keys that it may delete, so that long-quarantined
-/// messages are not rescanned by every sweep.
-const SWEEP_WINDOW: u32 = 4;
 
 /// Ready rows searched for followers of failed rows. The limit keeps the write lock to
 /// milliseconds even if a million rows follow the failure.
@@ -216,43 +211,4 @@ impl<'a> HeldKey<'a> {
         tx.prepare_cached(sql::PROMOTE)?.execute((self.key, self.blocker, now))?;
         Ok(())
     }
-}
-
-/// Deletes message keys (source and id) that are past the horizon and whose message is gone.
-///
-/// Seq order is time order, so old keys come first, and the scan restarts once it reaches recent
-/// ones. After a page of messages that are still in the outbox, it resumes where it stopped.
-pub(super) fn sweep(
-    session: &Session<'_>,
-    rows_max: u32,
-    cursor: &AtomicI64,
-) -> Result<u64, Failure> {
-    let horizon = session.file.options.horizon;
-    session.write(|tx| {
-        let before = Session::now(tx)?.saturating_sub(later(0, horizon));
-        let mut after = cursor.load(Ordering::Relaxed);
-        let mut old = Vec::new();
-        let mut ends_young = true;
-        {
-            let window = rows_max.saturating_mul(SWEEP_WINDOW);
-            let mut pairs = tx.prepare_cached(sql::SWEEP_WINDOW)?;
-            let mut pairs = pairs.query((after, window, before))?;
-            while let Some(pair) = pairs.next()? {
-                let (is_old, is_gone): (bool, bool) = (pair.get(1)?, pair.get(2)?);
-                after = pair.get(0)?;
-                ends_young = !is_old;
-                if is_old && is_gone {
-                    old.push(after);
-                }
-                if u32::try_from(old.len()).unwrap_or(u32::MAX) >= rows_max {
-                    break;
-                }
-            }
-        }
-        for seq in &old {
-            tx.prepare_cached(sql::SWEEP_DELETE)?.execute([seq])?;
-        }
-        cursor.store(if ends_young { 0 } else { after }, Ordering::Relaxed);
-        Ok(u64::try_from(old.len()).unwrap_or(u64::MAX))
-    })
 }

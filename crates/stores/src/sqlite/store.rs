@@ -10,6 +10,7 @@ use tokio::sync::Semaphore;
 
 use super::delivery::Threads;
 use super::file::{DatabaseFile, Role, Simulation};
+use super::key_sweep::KeyCursors;
 use super::notifications::Notifier;
 use super::options::SqliteOptions;
 use super::value;
@@ -36,7 +37,7 @@ pub struct SqliteStore {
     pub(super) readers: Readers,
     pub(super) notifier: Notifier,
     pub(super) held_cursor: Arc<HeldCursor>,
-    pub(super) sweep_cursor: Arc<AtomicI64>,
+    pub(super) key_cursors: Arc<KeyCursors>,
     pub(super) open_cursor: Arc<AtomicI64>,
     /// Whether the index for fetching by root exists.
     pub(super) has_roots: AtomicBool,
@@ -93,7 +94,7 @@ impl SqliteStore {
             readers: Readers::default(),
             notifier: Notifier::new(&file),
             held_cursor: Arc::default(),
-            sweep_cursor: Arc::default(),
+            key_cursors: Arc::default(),
             open_cursor: Arc::default(),
             has_roots: AtomicBool::new(false),
             keys: None,

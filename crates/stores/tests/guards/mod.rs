@@ -24,6 +24,7 @@ macro_rules! run_on {
 }
 
 mod durability;
+mod expiry;
 mod fencing;
 mod fixture;
 mod inbox_records;

@@ -300,7 +300,7 @@ async fn a_message_key_within_its_horizon_is_not_swept() {
     assert_eq!(fixture.store.sweep(10).await.unwrap(), 0);
     fixture
         .connection()
-        .execute("UPDATE sendoff_message_key SET sent_at = sent_at - 86400000000 - 1", [])
+        .execute("UPDATE sendoff_message_key SET sent_at = sent_at - 8 * 86400000000 - 1", [])
         .unwrap();
     assert_eq!(fixture.store.sweep(10).await.unwrap(), 1);
     assert!(fixture.store.find("a", None).await.unwrap().is_empty());

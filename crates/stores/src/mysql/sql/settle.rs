@@ -5,6 +5,7 @@ use std::time::Duration;
 use sendoff_core::store::{PublishResult, QuarantineReason};
 
 use super::{BY_SEQ, IS_OF_KEY, Literal, NEVER, NOW, join, list};
+use crate::key_expiry::{generated_id, outlasts_inboxes};
 use crate::sql::time::micros;
 
 /// Fails at once if one of the rows is locked. A lock wait cannot be shorter than a second.
@@ -66,21 +67,46 @@ pub(in crate::mysql) fn fail(counts: bool, error: &str) -> String {
     format!("attempts = attempts + {counts}, last_error = {}", Literal(error))
 }
 
-/// The next expired deduplication keys: time, seq, id, source, and whether the message has left.
+/// Which keys a scan covers.
+#[derive(Clone, Copy)]
+pub(in crate::mysql) enum KeysPast {
+    Horizon,
+    /// The horizon, and then the inbox's retention.
+    Inbox,
+}
+
+/// The next old deduplication keys: time, seq, id, source, and whether the key [has expired](crate::key_expiry).
 pub(in crate::mysql) fn expired_keys(
     (sent_at, seq): (i64, i64),
     horizon: Duration,
+    past: KeysPast,
     limit: usize,
 ) -> String {
+    let before = match past {
+        KeysPast::Horizon => "@before",
+        KeysPast::Inbox => "@past_inbox",
+    };
+    let kept_from = if outlasts_inboxes(horizon) { "@past_inbox" } else { "@before" };
+
     format!(
         "SET @before = {NOW} - {};
-         SELECT k.sent_at, k.seq, k.id, k.source, o.seq IS NULL
+         SELECT @before - COALESCE(MAX(keep_for), 0) INTO @past_inbox FROM sendoff_inbox_retention;
+         SELECT k.sent_at, k.seq, k.id, k.source, CASE
+                WHEN o.seq IS NOT NULL THEN 0
+                WHEN k.sent_at >= {kept_from}
+                 AND (k.id NOT LIKE {} OR EXISTS (SELECT 1 FROM sendoff_outbox_subscriber)) THEN 0
+                WHEN (SELECT 1 FROM sendoff_outbox_delivery d FORCE INDEX (by_id)
+                       WHERE d.id = k.id AND d.source = k.source LIMIT 1) THEN 0
+                WHEN (SELECT 1 FROM sendoff_outbox_subscriber s STRAIGHT_JOIN sendoff_inbox i FORCE INDEX (PRIMARY)
+                       WHERE i.consumer = s.name AND i.source = k.source AND i.id = k.id LIMIT 1) THEN 0
+                ELSE 1 END
            FROM sendoff_message_key k FORCE INDEX (by_time)
            LEFT JOIN {BY_SEQ} ON {IS_OF_KEY}
-          WHERE k.sent_at < @before
+          WHERE k.sent_at < {before}
             AND (k.sent_at > {sent_at} OR (k.sent_at = {sent_at} AND k.seq > {seq}))
           ORDER BY k.sent_at, k.seq LIMIT {limit}",
-        micros(horizon)
+        micros(horizon),
+        generated_id!(),
     )
 }
 

@@ -208,25 +208,44 @@ pub(in crate::postgres) const RELEASE_ORPHANED_HOLDS: &str = concat!(
        LEFT JOIN (SELECT lane, key FROM seen ORDER BY lane DESC, key DESC LIMIT 1) AS s ON true",
 );
 
-/// Deletes `(source, id)` pairs past their horizon. $1 how many to check, $2 the horizon in
-/// microseconds. Returns the numbers deleted and checked.
+/// Deletes the `(source, id)` pairs that [have expired](crate::key_expiry). $1 how many to check, $2 the
+/// horizon in microseconds, $3 whether pairs stay for other inboxes. Returns the numbers deleted and checked.
 ///
-/// A pair whose message is still in the outbox is checked again after another horizon.
-pub(in crate::postgres) const SWEEP_KEYS: &str = "WITH old AS MATERIALIZED ( \
-        SELECT m.ctid, (SELECT o.id = m.id AND o.source = m.source FROM sendoff.outbox o \
-                         WHERE o.seq = m.seq) IS TRUE AS stays \
-          FROM sendoff.message_key m \
+/// A pair that stays is checked again one horizon after its new `kept_at`. While a subscriber has its
+/// message, the wait grows with its age, up to a day. The new times are looked up in a JSON object,
+/// because a join's plan would depend on the statistics.
+pub(in crate::postgres) const SWEEP_KEYS: &str = concat!(
+    "WITH old AS MATERIALIZED ( \
+        SELECT m.ctid AS place, m.id, m.source, m.seq, m.sent_at FROM sendoff.message_key m \
          WHERE coalesce(m.kept_at, m.sent_at) < now() - $2::bigint * interval '1 microsecond' \
          ORDER BY coalesce(m.kept_at, m.sent_at) LIMIT $1::bigint \
            FOR UPDATE OF m SKIP LOCKED \
+     ), settings AS MATERIALIZED ( \
+        SELECT $2::bigint * interval '1 microsecond' AS horizon, \
+               (SELECT r.keep_for FROM sendoff.inbox_retention r) AS keep_for, \
+               ARRAY(SELECT DISTINCT b.name FROM sendoff.outbox_subscriber b) AS subscribers \
+     ), judged AS MATERIALIZED ( \
+        SELECT m.place, CASE \
+            WHEN $3::boolean AND m.sent_at + s.keep_for > now() - s.horizon AND (m.id NOT LIKE ",
+    crate::key_expiry::generated_id!(),
+    " OR cardinality(s.subscribers) > 0) THEN m.sent_at + s.keep_for \
+            WHEN (SELECT o.id = m.id AND o.source = m.source FROM sendoff.outbox o WHERE o.seq = m.seq) THEN now() \
+            WHEN (SELECT true FROM sendoff.outbox_delivery d WHERE d.id = m.id AND d.source = m.source LIMIT 1) \
+              OR (SELECT true FROM sendoff.inbox i \
+                   WHERE i.consumer = ANY (s.subscribers) AND i.source = m.source AND i.id = m.id LIMIT 1) \
+            THEN greatest(now(), now() + least(now() - m.sent_at, interval '1 day') - s.horizon) \
+            END AS kept_at \
+          FROM old m, settings s \
      ), marked AS ( \
-        UPDATE sendoff.message_key SET kept_at = now() \
-         WHERE ctid = ANY (ARRAY(SELECT ctid FROM old WHERE stays)) \
+        UPDATE sendoff.message_key \
+           SET kept_at = ((SELECT jsonb_object_agg(j.place::text, j.kept_at) FROM judged j) ->> ctid::text)::timestamptz \
+         WHERE ctid = ANY (ARRAY(SELECT j.place FROM judged j WHERE j.kept_at IS NOT NULL)) \
      ), gone AS ( \
         DELETE FROM sendoff.message_key \
-         WHERE ctid = ANY (ARRAY(SELECT ctid FROM old WHERE NOT stays)) RETURNING 1 \
+         WHERE ctid = ANY (ARRAY(SELECT j.place FROM judged j WHERE j.kept_at IS NULL)) RETURNING 1 \
      ) \
-     SELECT (SELECT count(*) FROM gone), (SELECT count(*) FROM old)";
+     SELECT (SELECT count(*) FROM gone), (SELECT count(*) FROM old)",
+);
 
 /// Folds the counter rows into the total.
 pub(in crate::postgres) const SWEEP_COUNTERS: &str = "WITH folded AS ( \

@@ -1,7 +1,8 @@
 //! SQL for recently sent messages.
 
 /// The $1 most recently sent messages, with the columns of [`super::FIND`]. Skips old ones whose
-/// horizon a sweep has extended. Details of a deleted message come from its retained copy, if any.
+/// horizon a sweep has extended, which may lie days ahead in the index.
+/// Details of a deleted message come from its retained copy, if any.
 pub(in crate::postgres) const RECENT: &str = concat!(
     "SELECT m.id, m.source, m.sent_at, m.seq, coalesce(o.topic, k.topic), coalesce(o.key, k.key), \
             o.lane, coalesce(octet_length(o.body), k.body_bytes)::bigint, o.created_at, o.due_at, \
@@ -10,6 +11,7 @@ pub(in crate::postgres) const RECENT: &str = concat!(
     place_and_holder!(),
     " \
        FROM (SELECT m.* FROM sendoff.message_key m WHERE m.kept_at IS NULL \
+                AND coalesce(m.kept_at, m.sent_at) < now() + interval '1 hour' \
               ORDER BY coalesce(m.kept_at, m.sent_at) DESC LIMIT $1::bigint) AS m \
        LEFT JOIN LATERAL ( \
             SELECT o.* FROM sendoff.outbox o \
