@@ -66,6 +66,11 @@ func (c *Client[Tx]) sweep(ctx context.Context) {
 	}
 }
 
+// deleteExpiredRow leaves a subscriber's rows to its relay, which spares those of waiting deliveries.
+const deleteExpiredRow = "DELETE FROM sendoff_inbox" + whereKey + " AND handled_at = ?" +
+	" AND NOT EXISTS (SELECT 1 FROM sendoff_outbox_subscriber" +
+	" WHERE name = SUBSTRING_INDEX(REPLACE(sendoff_inbox.consumer, '_running.', ''), ':', 1))"
+
 func (s *store) deleteExpired(ctx context.Context, db driver.Executor) error {
 	if s.dialect == driver.Postgres {
 		_, err := db.Exec(ctx, "SELECT "+s.prefix+"inbox_prune($1::integer)", 10*admissionsPerSweep)
@@ -76,7 +81,7 @@ func (s *store) deleteExpired(ctx context.Context, db driver.Executor) error {
 	// Deleting a range would take gap locks, which block other consumers.
 	for _, row := range rows {
 		handledAt, _ := strconv.ParseInt(row[3], 10, 64)
-		if _, err := db.Exec(ctx, "DELETE FROM sendoff_inbox"+whereKey+" AND handled_at = ?", row[0], row[1], row[2], handledAt); err != nil {
+		if _, err := db.Exec(ctx, deleteExpiredRow, row[0], row[1], row[2], handledAt); err != nil {
 			return err
 		}
 	}

@@ -105,6 +105,15 @@ def test_an_admission_that_sweeps_takes_no_snapshot_and_blocks_no_other(store, c
     assert sweeps() == []
 
 
+@among(MYSQL)
+def test_an_admission_leaves_a_subscribers_rows_to_its_relay(store, connect, sweeps):
+    store.query("INSERT INTO sendoff_outbox_subscriber (name, topic, seen_at) VALUES ('old', 't', 0)")
+    connection = connect()
+    assert sendoff.admit(connection, "c", "s", "1")
+    connection.commit()
+    assert sweeps() == [(1,)]
+
+
 @among(SQLITE)
 @pytest.mark.parametrize("timeout", [0, 5])
 def test_sqlite_connections_that_cannot_wait_for_the_relay_get_a_warning(shop, timeout, caplog):

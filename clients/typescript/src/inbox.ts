@@ -83,6 +83,10 @@ export async function sweep(pool: AsyncDriver): Promise<void> {
   await pool.execute({ sql, values: [], returnsRows: true });
 }
 
+/** A subscriber's rows are left to its relay, which spares those of waiting deliveries. */
+const DELETE_EXPIRED = `DELETE FROM sendoff_inbox ${WHERE_KEY} AND NOT EXISTS (SELECT 1 FROM sendoff_outbox_subscriber
+  WHERE name = SUBSTRING_INDEX(REPLACE(sendoff_inbox.consumer, '_running.', ''), ':', 1))`;
+
 /** Both reads lock, because a plain one would fix the transaction's snapshot. New records sort after the locked range. */
 function* sweepMysql(): Operation<void> {
   const [retention] = yield* query(
@@ -94,5 +98,5 @@ function* sweepMysql(): Operation<void> {
       WHERE handled_at < CAST(? AS SIGNED) ORDER BY handled_at LIMIT ${2 * ADMISSIONS_PER_SWEEP} FOR UPDATE SKIP LOCKED`,
     [String(retention?.["expiry"] ?? 0)],
   );
-  for (const { consumer, source, id } of rows) yield* execute(`DELETE FROM sendoff_inbox ${WHERE_KEY}`, [consumer, source, id].map(readBytes));
+  for (const { consumer, source, id } of rows) yield* execute(DELETE_EXPIRED, [consumer, source, id].map(readBytes));
 }

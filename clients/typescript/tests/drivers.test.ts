@@ -119,8 +119,8 @@ function suite({ name, dialect, open }: Driver): void {
     const body = JSON.stringify({ item_name: AWKWARD });
     assert.deepEqual(first, { ...names, headers, body: Buffer.from(body), dueAt: null });
     const published = await relay();
-    const qualified = published[2].source;
-    assert.match(qualified, /^app-[0-9a-f]{16}$/);
+    const qualified = published[2]?.["source"];
+    assert.match(String(qualified), /^app-[0-9a-f]{16}$/);
     assert.deepEqual(published, [
       { ...names, headers, body },
       { id, source: "app", topic: "bytes", key: AWKWARD, headers: {}, body_base64: "AP9cJw==" },

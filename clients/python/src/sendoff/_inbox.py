@@ -14,7 +14,10 @@ _SWEEP_ROWS_MAX = 200
 _SWEEP_MYSQL = (
     "DELETE record FROM (SELECT consumer, source, id FROM sendoff_inbox FORCE INDEX (sweep) "
     f"WHERE handled_at < ? ORDER BY handled_at LIMIT {_SWEEP_ROWS_MAX} FOR UPDATE SKIP LOCKED) AS expired "
-    "STRAIGHT_JOIN sendoff_inbox AS record FORCE INDEX (PRIMARY) USING (consumer, source, id)"
+    "STRAIGHT_JOIN sendoff_inbox AS record FORCE INDEX (PRIMARY) USING (consumer, source, id) "
+    # A subscriber's rows are left to its relay, which spares those of waiting deliveries.
+    "WHERE NOT EXISTS (SELECT 1 FROM sendoff_outbox_subscriber "
+    "WHERE name = SUBSTRING_INDEX(REPLACE(record.consumer, '_running.', ''), ':', 1))"
 )
 
 

@@ -76,11 +76,18 @@ impl State {
         let over = |at: Timestamp| later(at, keep_for) < now;
         let old =
             |admission: &Admission| matches!(admission, Admission::Committed(at) if over(*at));
+        let is_needed = |(consumer, source, id): &Triple| {
+            self.deliveries.rows.values().any(|row| {
+                (row.subscriber == consumer.as_str() || row.give_up.is_some())
+                    && row.names.source == *source
+                    && row.names.id == *id
+            })
+        };
         let mut gone: Vec<(Timestamp, Triple)> = self
             .inbox
             .admitted
             .iter()
-            .filter(|(_, admission)| old(admission))
+            .filter(|(triple, admission)| old(admission) && !is_needed(triple))
             .map(|(triple, admission)| match admission {
                 Admission::Committed(at) => (*at, triple.clone()),
                 Admission::Claimed(_) => (now, triple.clone()),

@@ -124,6 +124,7 @@ pub(super) const MIGRATIONS: [(u32, &str); 17] = [
         concat!(
             include_str!("migrations/0017_identity.sql"),
             include_str!("migrations/0017_sources.sql"),
+            include_str!("migrations/0017_inbox.sql"),
             include_str!("migrations/0017_barrier_outcome.sql"),
         ),
     ),

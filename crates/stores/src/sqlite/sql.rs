@@ -165,7 +165,11 @@ pub(super) const MIGRATIONS: [&str; 13] = [
         "\n",
         include_str!("migrations/0012_batches.sql")
     ),
-    include_str!("migrations/0013_identity.sql"),
+    concat!(
+        include_str!("migrations/0013_identity.sql"),
+        "\n",
+        include_str!("migrations/0013_inbox.sql")
+    ),
 ];
 
 pub(super) const VERSION_TABLE: &str = "CREATE TABLE IF NOT EXISTS sendoff_schema_version (

@@ -72,7 +72,27 @@ async fn only_a_chosen_id_is_kept_for_other_databases_inboxes(shop: &Shop) {
     assert!(!shop.refuses(&chosen).await);
 }
 
+/// The handler has committed, and its worker has been off ever since.
+async fn the_inbox_row_of_a_waiting_delivery_is_not_swept(shop: &Shop) {
+    shop.append("1").await;
+    let mut session = shop.session().await;
+    session.admit("billing", "shop", "1").await;
+    session.admit("email", "shop", "1").await;
+    shop.age("sendoff_inbox", "handled_at", 30).await;
+
+    // On SQLite, an admission sweeps too.
+    session.admit("email", "shop", "2").await;
+    shop.store.outbox().sweep(100).await.unwrap();
+    assert_eq!(session.count("sendoff_inbox WHERE id = '1'").await, 1);
+    assert_eq!(session.count("sendoff_inbox WHERE consumer = 'billing'").await, 1);
+
+    shop.complete_all().await;
+    shop.store.outbox().sweep(100).await.unwrap();
+    assert_eq!(session.count("sendoff_inbox WHERE id = '1'").await, 0);
+}
+
 run_on!([sqlite, mysql, postgres]:
+    the_inbox_row_of_a_waiting_delivery_is_not_swept,
     an_id_is_refused_until_its_delivery_and_inbox_row_are_gone,
     only_a_chosen_id_is_kept_for_other_databases_inboxes,
 );

@@ -28,22 +28,15 @@ pub(in crate::postgres) const INBOX_RETENTION_WRITE: &str = "INSERT INTO sendoff
 /// Deletes up to $1 expired admissions and $1 expired claims, oldest first. Deletes nothing if the
 /// retention row is missing.
 pub(in crate::postgres) const SWEEP_INBOX: &str = concat!(
-    "WITH admissions AS ( \
-        DELETE FROM sendoff.inbox WHERE ctid = ANY (ARRAY( \
-            SELECT i.ctid FROM sendoff.inbox i \
-             WHERE i.handled_at < now() - (SELECT r.keep_for FROM sendoff.inbox_retention r) \
-               AND ",
-    is_unlocked!(),
-    "        ORDER BY i.handled_at LIMIT $1::bigint)) RETURNING 1), \
-      claims AS ( \
+    "WITH claims AS ( \
         DELETE FROM sendoff.inbox_claim WHERE ctid = ANY (ARRAY( \
             SELECT c.ctid FROM sendoff.inbox_claim c \
              WHERE c.at < now() - (SELECT r.keep_for FROM sendoff.inbox_retention r) \
                AND (c.expires_at IS NULL OR c.expires_at <= now()) \
                AND ",
     is_unlocked!(),
-    "        ORDER BY c.at LIMIT $1)) RETURNING 1) \
-     SELECT (SELECT count(*) FROM admissions) + (SELECT count(*) FROM claims)"
+    "        ORDER BY c.at LIMIT $1::bigint)) RETURNING 1) \
+     SELECT sendoff.inbox_prune(least($1::bigint, 2147483647)::integer) + (SELECT count(*) FROM claims)"
 );
 
 /// Claims id $2 for consumer $1 with token $3, for $4 microseconds. Affects one row if the claim

@@ -21,7 +21,8 @@ pub(crate) struct Dialect {
     pub(crate) insert_ignore: &'static str,
     /// The upsert clause that overwrites a quarantined message and clears `requeued_at`.
     pub(crate) requarantine: &'static str,
-    /// Deletes the oldest records. Parameters: cutoff, limit.
+    /// Deletes the oldest records, except those that a waiting delivery still needs: its own, its
+    /// give-up handler's and that of an [early commit](guard). Parameters: cutoff, limit.
     pub(crate) sweep_records: &'static str,
     /// Deletes the oldest claims that are done or expired. Parameters: cutoff, now, limit.
     pub(crate) sweep_claims: &'static str,

@@ -15,8 +15,12 @@ pub(in crate::sqlite) const INBOX_DIALECT: Dialect = Dialect {
            attempts = excluded.attempts, quarantined_at = excluded.quarantined_at, requeued_at = NULL",
     sweep_records: "DELETE FROM sendoff_inbox
         WHERE (consumer, source, id) IN (
-            SELECT consumer, source, id FROM sendoff_inbox INDEXED BY sendoff_inbox_handled
-             WHERE handled_at < ? ORDER BY handled_at LIMIT ?)",
+            SELECT consumer, source, id FROM sendoff_inbox i INDEXED BY sendoff_inbox_handled
+             WHERE handled_at < ? AND NOT EXISTS (
+                   SELECT 1 FROM sendoff_outbox_delivery d INDEXED BY sendoff_outbox_delivery_id
+                    WHERE d.id = i.id AND d.source = i.source
+                      AND (d.subscriber = i.consumer OR d.give_up IS NOT NULL OR substr(i.consumer, 1, 9) = '_running.'))
+             ORDER BY handled_at LIMIT ?)",
     sweep_claims: "DELETE FROM sendoff_inbox_claim
         WHERE (consumer, id) IN (
             SELECT consumer, id FROM sendoff_inbox_claim INDEXED BY sendoff_inbox_claim_at

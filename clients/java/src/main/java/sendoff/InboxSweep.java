@@ -10,6 +10,11 @@ final class InboxSweep {
     private static final int ADMISSIONS_PER_SWEEP = 100;
     private static final int ROWS_MAX = 2 * ADMISSIONS_PER_SWEEP;
 
+    /** A subscriber's rows are left to its relay, which spares those of waiting deliveries. */
+    private static final String DELETE = "DELETE FROM sendoff_inbox" + Admission.ROW
+        + " AND NOT EXISTS (SELECT 1 FROM sendoff_outbox_subscriber"
+        + " WHERE name = SUBSTRING_INDEX(REPLACE(sendoff_inbox.consumer, '_running.', ''), ':', 1))";
+
     private InboxSweep() {}
 
     /** A worker never sweeps, because its relay does. */
@@ -39,7 +44,7 @@ final class InboxSweep {
         var expired = db.query("SELECT consumer, source, id FROM sendoff_inbox FORCE INDEX (sweep)"
             + " WHERE handled_at < ? ORDER BY handled_at LIMIT " + ROWS_MAX + " FOR UPDATE SKIP LOCKED",
             row -> new Object[] {row.getBytes(1), row.getBytes(2), row.getBytes(3)}, cutoff.get(0));
-        for (Object[] key : expired) db.update("DELETE FROM sendoff_inbox" + Admission.ROW, key);
+        for (Object[] key : expired) db.update(DELETE, key);
         return expired.size();
     }
 }
