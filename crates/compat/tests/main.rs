@@ -1,7 +1,7 @@
-//! Programs and data from releases 0.1.0 to 0.1.6 against today's code.
+//! The data of every release against today's code.
 //!
-//! If one of these tests fails or no longer compiles, fix the product. Do not edit `programs` or
-//! the fixtures: they stand for what users already have.
+//! If a test of `data` or `migrations` fails, fix the product. Do not edit the fixtures: they stand
+//! for what users already have.
 
 #![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 

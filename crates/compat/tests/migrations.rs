@@ -5,8 +5,8 @@ use std::path::Path;
 use sha2::{Digest, Sha256};
 
 /// Oldest first. Each has a folder in `fixtures`.
-pub(crate) const RELEASES: [&str; 7] =
-    ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4", "0.1.5", "0.1.6"];
+pub(crate) const RELEASES: [&str; 8] =
+    ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4", "0.1.5", "0.1.6", "0.1.7"];
 
 pub(crate) fn fixture(release: &str, name: &str) -> String {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures");
@@ -34,5 +34,8 @@ pub(crate) fn released(release: &str, folder: &str) -> Vec<String> {
 
 #[test]
 fn released_migrations_are_unchanged() {
-    assert_eq!(RELEASES.map(|release| released(release, "").len()), [33, 41, 53, 63, 71, 80, 90]);
+    assert_eq!(
+        RELEASES.map(|release| released(release, "").len()),
+        [33, 41, 53, 63, 71, 80, 90, 102]
+    );
 }

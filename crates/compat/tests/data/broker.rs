@@ -19,7 +19,7 @@ use super::worker::attempts;
 use super::{counts, restore};
 use crate::migrations::fixture;
 
-const RELEASE: &str = "0.1.6";
+const RELEASES: [&str; 2] = ["0.1.6", "0.1.7"];
 /// The retry is due by then.
 const AGE: Duration = Duration::from_hours(1);
 const ADD_NEW_RECORD: &str = "XADD orders 3-1 body new Sendoff-Id new Sendoff-Source shop \
@@ -27,33 +27,39 @@ const ADD_NEW_RECORD: &str = "XADD orders 3-1 body new Sendoff-Id new Sendoff-So
 
 #[tokio::test]
 async fn a_brokers_deliveries_and_receipts_continue_on_sqlite() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("store.db");
-    restore::load_sqlite(&path, RELEASE, "broker-sqlite.sql", AGE);
-    check(&format!("sqlite:{}", path.display())).await;
+    for release in RELEASES {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("store.db");
+        restore::load_sqlite(&path, release, "broker-sqlite.sql", AGE);
+        check(&format!("sqlite:{}", path.display()), release).await;
+    }
 }
 
 #[tokio::test]
 async fn a_brokers_deliveries_and_receipts_continue_on_postgres() {
-    let url = fresh_database().unwrap();
-    restore::load_postgres(&url, RELEASE, "broker-postgres.sql", AGE).await;
-    check(&url).await;
+    for release in RELEASES {
+        let url = fresh_database().unwrap();
+        restore::load_postgres(&url, release, "broker-postgres.sql", AGE).await;
+        check(&url, release).await;
+    }
 }
 
 #[tokio::test]
 async fn a_brokers_deliveries_and_receipts_continue_on_mysql() {
-    let url = fresh_mysql_database().unwrap();
-    restore::load_mysql(&url, RELEASE, "broker-mysql.sql", AGE);
-    check(&url).await;
+    for release in RELEASES {
+        let url = fresh_mysql_database().unwrap();
+        restore::load_mysql(&url, release, "broker-mysql.sql", AGE);
+        check(&url, release).await;
+    }
 }
 
-async fn check(url: &str) {
+async fn check(url: &str, release: &str) {
     let store = sendoff::store_drivers().open(url, &Options::default()).unwrap();
     assert_eq!(store.admin().migrate().await.unwrap().state, SchemaState::Current);
 
     registration_and_outcomes(&store).await;
     quarantined_record(&store).await;
-    deliveries_and_receipts(&store).await;
+    deliveries_and_receipts(&store, release).await;
 }
 
 async fn registration_and_outcomes(store: &Store) {
@@ -85,9 +91,9 @@ async fn quarantined_record(store: &Store) {
 
 /// Redis delivers every record again. The handlers left no inbox rows, so only the receipts
 /// can show that those records are duplicates.
-async fn deliveries_and_receipts(store: &Store) {
+async fn deliveries_and_receipts(store: &Store, release: &str) {
     let redis = Redis::start().unwrap();
-    for command in fixture(RELEASE, "broker-redis.txt").lines().chain([ADD_NEW_RECORD]) {
+    for command in fixture(release, "broker-redis.txt").lines().chain([ADD_NEW_RECORD]) {
         let mut client = Command::new("redis-cli");
         let output = client.args(["-e", "-u", &redis.url()]).args(command.split(' ')).output();
         assert!(output.unwrap().status.success(), "{command}");

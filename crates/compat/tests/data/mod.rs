@@ -2,6 +2,7 @@
 //! content.
 
 mod broker;
+mod limits;
 mod restore;
 mod schedules;
 mod wal;

@@ -16,8 +16,11 @@ use tokio::sync::watch;
 use super::restore;
 
 /// Each release, and how the id of the quarantined tick begins in its fixtures.
-const RELEASES: [(&str, &str); 2] =
-    [("0.1.5", "report@2027-01-01T08:35:"), ("0.1.6", "report@2027-01-04T20:47:")];
+const RELEASES: [(&str, &str); 3] = [
+    ("0.1.5", "report@2027-01-01T08:35:"),
+    ("0.1.6", "report@2027-01-04T20:47:"),
+    ("0.1.7", "report@2027-01-09T18:25:"),
+];
 const OUTAGE: Duration = Duration::from_hours(1);
 const INTERVAL: Duration = Duration::from_secs(5);
 

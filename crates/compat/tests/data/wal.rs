@@ -14,7 +14,7 @@ use super::{BEFORE_DUE, counts, drain, ids, restore};
 use crate::migrations::fixture;
 
 /// The releases that have WAL mode.
-const RELEASES: [&str; 6] = ["0.1.1", "0.1.2", "0.1.3", "0.1.4", "0.1.5", "0.1.6"];
+const RELEASES: [&str; 7] = ["0.1.1", "0.1.2", "0.1.3", "0.1.4", "0.1.5", "0.1.6", "0.1.7"];
 const PUBLISH: &str = "CREATE PUBLICATION sendoff FOR TABLE outboxevent \
     WITH (publish = 'insert', publish_via_partition_root = true)";
 const CREATE_SLOT: &str = "SELECT pg_create_logical_replication_slot('sendoff', 'pgoutput')";
@@ -76,7 +76,7 @@ async fn a_slot_continues_after_a_crash_left_it_behind_its_checkpoint() {
 
 #[tokio::test]
 async fn messages_emitted_by_a_release_are_delivered() {
-    for release in ["0.1.2", "0.1.3", "0.1.4", "0.1.5", "0.1.6"] {
+    for release in ["0.1.2", "0.1.3", "0.1.4", "0.1.5", "0.1.6", "0.1.7"] {
         Box::pin(delivers_emitted(release)).await;
     }
 }

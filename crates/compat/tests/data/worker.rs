@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use super::{counts, restore};
 
-const RELEASES: [&str; 3] = ["0.1.4", "0.1.5", "0.1.6"];
+const RELEASES: [&str; 4] = ["0.1.4", "0.1.5", "0.1.6", "0.1.7"];
 /// The retry is due by then.
 const AGE: Duration = Duration::from_hours(1);
 
