@@ -1,13 +1,14 @@
 //! Takes the id and key of another producer's message from the headers that the URL names.
 
+use std::borrow::Cow;
 use std::sync::Once;
 
 use sendoff_core::consumer::DeliveryContent;
-use sendoff_core::message::StoredMessage;
+use sendoff_core::message::{BrokerRecord, StoredMessage};
 use sendoff_core::{Limits, Message, Result};
 
 use crate::broker_url::Parameters;
-use crate::wire::{header_name, placeholder, shorten};
+use crate::wire::{header_name, header_value, placeholder, shorten};
 
 /// Debezium's, and those of the CloudEvents bindings.
 const KNOWN_ID_HEADERS: [&str; 4] = ["id", "ce_id", "cloudEvents_id", "cloudEvents:id"];
@@ -54,18 +55,19 @@ impl Naming {
     pub(crate) fn apply_to_source(
         &self,
         prefix: &str,
+        record: &BrokerRecord,
         content: DeliveryContent,
     ) -> DeliveryContent {
         match &content {
             DeliveryContent::Message(message) if message.source().starts_with(prefix) => {
-                self.apply(content)
+                self.apply(record, content)
             }
             _ => content,
         }
     }
 
     /// The content must be another producer's. Without a header, the broker's id or key remains.
-    pub(crate) fn apply(&self, content: DeliveryContent) -> DeliveryContent {
+    pub(crate) fn apply(&self, record: &BrokerRecord, content: DeliveryContent) -> DeliveryContent {
         let DeliveryContent::Message(message) = content else { return content };
         if self.id_header.is_none() {
             suggest_id_header(&message);
@@ -74,7 +76,7 @@ impl Naming {
             return DeliveryContent::Message(message);
         }
 
-        match self.rename(&message) {
+        match self.rename(record, &message) {
             Ok(renamed) => DeliveryContent::Message(renamed),
             Err(error) => {
                 let body = message.body().clone();
@@ -85,16 +87,23 @@ impl Naming {
         }
     }
 
-    fn rename(&self, message: &Message) -> Result<Message> {
-        let id_header = self.id_header.as_deref();
-        let id = id_header.and_then(|name| header(message, name));
-        let source = id.and(id_header).and_then(|name| event_source(message, name));
+    fn rename(&self, record: &BrokerRecord, message: &Message) -> Result<Message> {
+        // Decoding leaves out the names that a broker or Sendoff reserves, such as `Nats-Msg-Id`.
+        let find = |name: &str| {
+            header(message, name)
+                .map(Cow::Borrowed)
+                .or_else(|| raw_header(record, name).map(Cow::Owned))
+        };
 
-        let key = self.key_header.as_deref().and_then(|name| header(message, name));
-        let key = key.map(|key| shorten(key, Limits::KEY_BYTES_MAX));
+        let id_header = self.id_header.as_deref();
+        let id = id_header.and_then(find);
+        let source = id.as_ref().and(id_header).and_then(|name| event_source(message, name));
+
+        let key = self.key_header.as_deref().and_then(find);
+        let key = key.as_deref().map(|key| shorten(key, Limits::KEY_BYTES_MAX));
 
         Message::restore(StoredMessage {
-            id: &shorten(id.unwrap_or(message.id()), Limits::NAME_BYTES_MAX),
+            id: &shorten(id.as_deref().unwrap_or(message.id()), Limits::NAME_BYTES_MAX),
             source: &shorten(source.unwrap_or(message.source()), Limits::NAME_BYTES_MAX),
             topic: message.topic(),
             key: key.as_deref().or(message.key()),
@@ -115,6 +124,11 @@ fn header<'m>(message: &'m Message, wanted: &str) -> Option<&'m str> {
     let wanted = header_name(wanted);
     let (_, value) = message.headers().iter().find(|(name, _)| is_same(name, &wanted))?;
     Some(value).filter(|value| !value.is_empty())
+}
+
+fn raw_header(record: &BrokerRecord, wanted: &str) -> Option<String> {
+    let (_, value) = record.headers.iter().find(|(name, _)| is_same(name, wanted))?;
+    value.as_deref().filter(|value| !value.is_empty()).map(header_value)
 }
 
 /// A CloudEvent's id is unique only together with its source.
@@ -147,14 +161,17 @@ fn suggest_id_header(message: &Message) {
 
 #[cfg(test)]
 mod tests {
-    use super::{DeliveryContent, Message, Naming};
+    use super::{BrokerRecord, DeliveryContent, Message, Naming};
 
     fn names(id_header: &str, source: &str, headers: &[(&str, &str)]) -> String {
         let naming = Naming::new(Some(id_header.to_owned()), Some("Tenant".to_owned())).unwrap();
         let message = Message::builder(source, "t").id("0-7").key("k");
         let message = message.headers(headers.iter().copied().collect()).build().unwrap();
 
-        match naming.apply_to_source("kafka:", DeliveryContent::Message(message)) {
+        let mut record = BrokerRecord::new("kafka", "t");
+        record.headers.push(("Nats-Msg-Id".to_owned(), Some(b"order-1".to_vec())));
+
+        match naming.apply_to_source("kafka:", &record, DeliveryContent::Message(message)) {
             DeliveryContent::Message(named) => {
                 [named.source(), named.id(), named.key().unwrap()].join(" ")
             }
@@ -168,6 +185,11 @@ mod tests {
         assert_eq!(names("id", "kafka:t", &headers), "kafka:t 1 acme");
         assert_eq!(names("id", "shop", &headers), "shop 0-7 k");
         assert_eq!(names("id", "kafka:t", &[("id", "")]), "kafka:t 0-7 k");
+    }
+
+    #[test]
+    fn a_header_that_decoding_leaves_out_is_found_in_the_record() {
+        assert_eq!(names("nats-msg-id", "kafka:t", &[]), "kafka:t order-1 k");
     }
 
     #[test]

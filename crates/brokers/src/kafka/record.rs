@@ -197,7 +197,8 @@ pub(super) fn decode_again(placeholder: &Message, naming: &Naming) -> Result<Mes
 }
 
 fn read(mut record: BrokerRecord, body: Bytes, naming: &Naming) -> Result<DeliveryContent> {
-    let content = naming.apply_to_source("kafka:", decode(&mut record, body)?);
+    let content = decode(&mut record, body)?;
+    let content = naming.apply_to_source("kafka:", &record, content);
     Ok(raw::attach(&record, content))
 }
 

@@ -66,7 +66,7 @@ fn complete(
     naming: &Naming,
 ) -> DeliveryContent {
     let is_foreign = record.header(wire::SOURCE).zip(record.header(wire::ID)).is_none();
-    let content = if is_foreign { naming.apply(content) } else { content };
+    let content = if is_foreign { naming.apply(&record, content) } else { content };
 
     if let DeliveryContent::Message(message) = &content
         && record.notes.other_topic.is_some()

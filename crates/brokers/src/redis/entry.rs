@@ -163,7 +163,7 @@ fn read(
         (None, Layout::Stream { .. }) => received.decode(),
         (None, Layout::List) => decode_element(&received),
     };
-    Ok(raw::attach(record, address.naming.apply_to_source("redis:", content?)))
+    Ok(raw::attach(record, address.naming.apply_to_source("redis:", record, content?)))
 }
 
 /// The body of an entry that has none: an object of its fields.

@@ -31,6 +31,7 @@ use sendoff_core::consumer::{
     Subscription, UNDECODABLE_PREFIX,
 };
 use sendoff_core::inbox::ConsumerName;
+use sendoff_core::message::BrokerRecord;
 use sendoff_core::{Error, ErrorKind, Limits, Message, Result};
 use serde::de::IgnoredAny;
 use serde_json::json;
@@ -261,7 +262,7 @@ impl NatsSubscription {
             }
         };
         let content = match decoded {
-            Ok(message) => self.apply_naming(message),
+            Ok(message) => self.apply_naming(&record, message),
             Err(error) => DeliveryContent::Undecodable {
                 stands_for: self.stand_in(frame, metadata.sequence)?,
                 error: error.to_string(),
@@ -277,8 +278,8 @@ impl NatsSubscription {
         })
     }
 
-    fn apply_naming(&self, message: Message) -> DeliveryContent {
-        self.address.naming().apply_to_source("nats:", DeliveryContent::Message(message))
+    fn apply_naming(&self, record: &BrokerRecord, message: Message) -> DeliveryContent {
+        self.address.naming().apply_to_source("nats:", record, DeliveryContent::Message(message))
     }
 
     /// Builds a placeholder message for a delivery that cannot be decoded.
@@ -341,7 +342,7 @@ impl Subscription for NatsSubscription {
         let delivery = record::restore(&record, self.address.stream(), placeholder.body())?;
 
         let message = (self.options.decode)(&delivery)?;
-        raw::decoded(raw::attach(&record, self.apply_naming(message)))
+        raw::decoded(raw::attach(&record, self.apply_naming(&record, message)))
     }
 
     fn ack_wait(&self) -> Duration {

@@ -20,8 +20,9 @@ const BROKER: &str = "sqs";
 /// Decodes a subscription's message, and keeps its record with it.
 pub(super) fn receive(queue: &str, received: &Received, naming: &Naming) -> Result<Delivery> {
     let mut delivery = delivery(queue, received)?;
-    let content = naming.apply_to_source("sqs:", delivery.content);
-    delivery.content = raw::attach(&capture(queue, received), content);
+    let record = capture(queue, received);
+    let content = naming.apply_to_source("sqs:", &record, delivery.content);
+    delivery.content = raw::attach(&record, content);
     Ok(delivery)
 }
 
@@ -47,7 +48,7 @@ pub(super) fn decode_again(placeholder: &Message, naming: &Naming) -> Result<Mes
     }
 
     let content = DeliveryContent::Message(message(&record.topic, id, &received.build())?);
-    raw::decoded(raw::attach(&record, naming.apply_to_source("sqs:", content)))
+    raw::decoded(raw::attach(&record, naming.apply_to_source("sqs:", &record, content)))
 }
 
 fn capture(queue: &str, received: &Received) -> BrokerRecord {

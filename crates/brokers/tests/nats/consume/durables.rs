@@ -25,6 +25,7 @@ async fn teams_stream() -> Server {
 
     let mut headers = async_nats::HeaderMap::new();
     headers.insert("Customer", "ada");
+    headers.insert("Nats-Msg-Id", "order-1");
     let context = server.context().await;
     let sent = context.publish_with_headers("orders.placed", headers, "tent".into()).await;
     sent.unwrap().await.unwrap();
@@ -64,6 +65,16 @@ async fn a_stream_is_read_through_any_durable_that_fits() {
         assert_eq!(received.key(), Some("ada"), "{consumer}");
         assert_eq!(subscription.backlog().await.unwrap().messages, Some(1), "{consumer}");
     }
+}
+
+#[tokio::test]
+async fn the_id_can_come_from_a_header_that_nats_reserves() {
+    let server = teams_stream().await;
+    let subscription = subscribe(&server, "billing", "id_header=Nats-Msg-Id");
+
+    let deliveries = subscription.next(1).await.unwrap();
+    let DeliveryContent::Message(received) = &deliveries[0].content else { panic!("it decodes") };
+    assert_eq!((received.source(), received.id()), ("nats:SUITE", "order-1"));
 }
 
 #[tokio::test]
