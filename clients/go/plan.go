@@ -123,9 +123,19 @@ func checkPatterns(topics []string) (err error) {
 		if strings.Contains("."+topic, ".>.") {
 			return invalid("> must come last in %q", topic)
 		}
+		if slices.ContainsFunc(strings.Split(topic, "."), isFalseWildcard) {
+			return invalid("%q has a token that is not a wildcard; write * for one token, or > for the rest", topic)
+		}
 		err = cmp.Or(err, checkTopic(topic))
 	}
 	return err
+}
+
+func isFalseWildcard(token string) bool {
+	if token == "*" || token == ">" {
+		return false
+	}
+	return token == "+" || strings.ContainsAny(token, "*>") || strings.HasSuffix(token, "#") || strings.HasSuffix(token, "%")
 }
 
 func checkMembers(members []string) error {

@@ -376,7 +376,7 @@ def test_bad_subscriptions_are_refused():
     good = {"name": "s", "topics": "t", "handler": print}
     for bad in [
         *({"name": name} for name in ("taken", "a.b", "", "x" * 65)),
-        *({"topics": topics} for topics in ([], "", "a.>.b", "$sendoff.barrier")),
+        *({"topics": topics} for topics in ([], "", "a.>.b", "a.#", "a*", "$sendoff.barrier")),
         *({"timeout": timeout} for timeout in (60, timedelta(0), timedelta(hours=1))),
         *(
             {"handler": handler}

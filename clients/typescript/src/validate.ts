@@ -99,5 +99,10 @@ export function toJson(what: string, value: unknown, depthMax = Infinity): strin
 export function checkPattern(pattern: unknown): string {
   const text = checkName("a topic pattern", pattern);
   if (text.split(".").slice(0, -1).includes(">")) throw invalid(`> must come last in ${JSON.stringify(text)}`);
+
+  const mistake = text.split(".").find((token) => token !== "*" && token !== ">" && /[*>]|[#%]$|^\+$/.test(token));
+  if (mistake !== undefined) {
+    throw invalid(`in ${JSON.stringify(text)}, ${mistake} is not a wildcard; write * for one token, or > for the rest`);
+  }
   return text;
 }

@@ -1,10 +1,9 @@
 //! Checks the topic patterns that an operator types.
 
+use sendoff::Result;
 use sendoff::message::TopicPattern;
 
-/// An invalid pattern is left for the command to refuse.
-pub(crate) fn warn_of_literal_wildcard(pattern: Option<&str>) {
-    if let Some(Ok(pattern)) = pattern.map(str::parse::<TopicPattern>) {
-        pattern.log_warning();
-    }
+/// The search itself would take `orders*` literally, because the console links to any topic.
+pub(crate) fn check(pattern: Option<&str>) -> Result<()> {
+    pattern.map(str::parse::<TopicPattern>).transpose().map(drop)
 }

@@ -16,6 +16,7 @@ from ._errors import InvalidInput
 Identifier = str | int | UUID
 
 RESERVED_PREFIX = "$sendoff."
+FALSE_WILDCARD = re.compile(r"[*>]|[#%]\Z|\A\+\Z")
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 MICROSECOND = timedelta(microseconds=1)
 
@@ -164,4 +165,8 @@ def pattern(value: object) -> str:
     checked = topic("topic pattern", value)
     if ">" in checked.split(".")[:-1]:
         raise InvalidInput(f"in the topic pattern {checked!r}, only the last token may be >")
+
+    for token in checked.split("."):
+        if token not in ("*", ">") and FALSE_WILDCARD.search(token):
+            raise InvalidInput(f"in {checked!r}, {token!r} is not a wildcard; write * for one token, or > for the rest")
     return checked

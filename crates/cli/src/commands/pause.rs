@@ -1,6 +1,7 @@
 //! `sendoff pause`, `resume` and `pauses`: stop and restart publishing for a topic, key or target.
 
 use sendoff::Error;
+use sendoff::message::TopicPattern;
 use sendoff::relay::TARGET_DEFAULT;
 use sendoff::server::operations::{pauses, subscribers};
 use sendoff::store::delivery::SubscriberStatus;
@@ -19,6 +20,7 @@ pub(crate) async fn pause(
     format: Format,
 ) -> CommandResult {
     let PauseArguments { topic, key, target, subscriber, reason } = arguments;
+    crate::topic::check(topic.as_deref())?;
     let scope =
         scope(topic.as_deref(), key.as_deref(), target.as_deref().or(subscriber.as_deref()))?;
     warn_of_polled_table(configuration).await;
@@ -119,12 +121,9 @@ async fn warn_of_polled_table(configuration: &Configuration) {
     }
 }
 
-/// Warns of a likely mistake without rejecting it: a topic may contain a literal `*`, and the relay
+/// Warns of a likely mistake without rejecting it: the relay
 /// may define the target in another configuration file.
 async fn warn_if_unknown(configuration: &Configuration, store: &Store, scope: &PauseScope) {
-    if matches!(scope, PauseScope::Topic(_)) {
-        crate::topic::warn_of_literal_wildcard(Some(scope.name()));
-    }
     let PauseScope::Target(name) = scope else { return };
     let targets = &configuration.routes().targets;
     let mut known: Vec<&str> = match targets.is_empty() {
@@ -143,14 +142,14 @@ async fn warn_if_unknown(configuration: &Configuration, store: &Store, scope: &P
     }
 }
 
-/// clap requires one of the three.
+/// clap requires one of the three. A stored pause can be resumed even if its pattern would now be refused.
 fn scope(
     topic: Option<&str>,
     key: Option<&str>,
     target: Option<&str>,
 ) -> Result<PauseScope, Error> {
     match (topic, key, target) {
-        (Some(topic), _, _) => topic.parse().map(PauseScope::Topic),
+        (Some(topic), _, _) => TopicPattern::lenient(topic).map(PauseScope::Topic),
         (_, Some(key), _) => PauseScope::key(key),
         (_, _, target) => PauseScope::target(target.unwrap_or_default()),
     }

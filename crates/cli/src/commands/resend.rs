@@ -31,7 +31,6 @@ pub(crate) async fn run(
         marks: Vec::new(),
     })?;
     let to = wanted.until;
-    crate::topic::warn_of_literal_wildcard(arguments.topic.as_deref());
 
     let store = Store::open(configuration, false)?;
     store.check_schema().await?;

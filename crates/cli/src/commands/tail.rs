@@ -45,7 +45,6 @@ pub(crate) async fn run(
     format: Format,
 ) -> CommandResult {
     let topic = arguments.topic.as_deref().map(str::parse::<TopicPattern>).transpose()?;
-    crate::topic::warn_of_literal_wildcard(arguments.topic.as_deref());
 
     let store = Store::open(configuration, false)?;
     store.check_schema().await?;

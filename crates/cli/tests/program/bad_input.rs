@@ -91,12 +91,9 @@ fn missing_directory_does_not_advise_migrate() {
 #[test]
 fn suspicious_pause_warns_and_repeated_header_is_refused() {
     let folder = Folder::with_store();
-    for (scope, name, warning) in
-        [("--topic", "orders*", "write orders.*"), ("--target", "mail", "it has default")]
-    {
-        let output = folder.run(&["pause", scope, name]).ok();
-        assert!(output.err.contains(warning), "{output:?}");
-    }
+    let output = folder.run(&["pause", "--target", "mail"]).ok();
+    assert!(output.err.contains("it has default"), "{output:?}");
+
     let twice = ["send", "--topic", "t", "--header", "a=1", "--header", "a=2", "x"];
     let error = refused(&folder, &twice, 2);
     assert!(error["message"].as_str().unwrap().contains("`a` is given twice"), "{error}");

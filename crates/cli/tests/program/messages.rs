@@ -365,13 +365,3 @@ fn published_messages_are_listed_and_resent_by_key() {
         assert_eq!(listed(folder, ""), ["a", "b"]);
     });
 }
-
-#[test]
-fn a_wildcard_inside_a_token_gets_a_hint() {
-    let folder = Folder::with_store();
-    for command in ["list", "count", "tail", "retry --dry-run", "resend --dry-run"] {
-        let log = |topic| run(&folder, &format!("messages {command} --topic {topic}")).err;
-        assert!(log("mail*").contains("matches literally"), "{command}");
-        assert!(!log("mail.*").contains("matches literally"), "{command}");
-    }
-}

@@ -73,6 +73,7 @@ mod monitoring;
 #[cfg(feature = "msk")]
 mod msk;
 mod mysql;
+mod patterns;
 mod pause;
 mod pooler;
 mod postgres;
@@ -106,7 +107,6 @@ mod user_files;
 mod verify;
 mod views;
 mod wal;
-mod warnings;
 mod webhook;
 mod worker;
 mod worker_advice;

@@ -277,7 +277,7 @@ impl PlanBuilder {
     /// Names the topics whose handlers acknowledge the members, at most 100. The deadline then waits only
     /// for earlier messages of these topics.
     pub fn answered_by(mut self, topics: impl IntoIterator<Item = TopicPattern>) -> Self {
-        self.plan.answered_by = topics.into_iter().inspect(TopicPattern::log_warning).collect();
+        self.plan.answered_by = topics.into_iter().collect();
         self
     }
 

@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 /// A topic pattern made of dot-separated tokens, like a NATS subject.
 ///
 /// `*` matches one token and a final `>` matches one or more. Other tokens match literally, so a
-/// plain topic is also a pattern.
+/// plain topic is also a pattern. What only looks like a wildcard, as in `orders*` or `orders.#`, is refused.
 ///
 /// ```
 /// use sendoff_core::message::TopicPattern;
@@ -37,28 +37,33 @@ impl TopicPattern {
         &self.0
     }
 
-    /// Explains the syntax if the pattern has what only looks like a wildcard, as in `orders*` or
-    /// `orders.#`. Such a pattern is valid, because a topic may contain those characters.
-    #[must_use]
-    pub fn warning(&self) -> Option<String> {
-        let token = self.0.split('.').find(|token| match *token {
-            "*" | ">" => false,
-            _ => *token == "+" || token.contains(['*', '>']) || token.ends_with(['#', '%']),
-        })?;
+    /// Like [`str::parse`], but what only looks like a wildcard matches literally. It is for stored
+    /// patterns, and for a search that may name any topic.
+    ///
+    /// # Errors
+    /// [`crate::ErrorKind::Invalid`] if the pattern is empty, exceeds the topic size limit, or has
+    /// a `>` before its end.
+    #[doc(hidden)]
+    pub fn lenient(text: &str) -> Result<Self> {
+        if text.is_empty() || text.len() > Limits::NAME_BYTES_MAX {
+            return Err(refusal(text, "it must be 1 to 255 bytes long"));
+        }
 
-        Some(format!(
-            "in the pattern {:?}, {token:?} matches literally; write orders.* for one more token, \
-             or orders.> for one or more",
-            self.0
-        ))
+        let before = text.strip_suffix(".>").or_else(|| text.strip_suffix('>')).unwrap_or(text);
+        if before.split('.').any(|token| token == ">") {
+            return Err(refusal(text, "`>` matches all remaining tokens and must come last"));
+        }
+        Ok(Self(text.into()))
     }
 
-    /// Logs the [warning](Self::warning), if there is one.
+    /// The first token that only looks like a wildcard, as in `orders*` or `orders.#`.
     #[doc(hidden)]
-    pub fn log_warning(&self) {
-        if let Some(warning) = self.warning() {
-            tracing::warn!(event = "literal_wildcard", pattern = self.as_str(), "{warning}");
-        }
+    #[must_use]
+    pub fn false_wildcard(&self) -> Option<&str> {
+        self.0.split('.').find(|token| match *token {
+            "*" | ">" => false,
+            _ => *token == "+" || token.contains(['*', '>']) || token.ends_with(['#', '%']),
+        })
     }
 
     /// Returns whether `topic` matches.
@@ -81,23 +86,21 @@ impl FromStr for TopicPattern {
     type Err = Error;
 
     /// # Errors
-    /// [`crate::ErrorKind::Invalid`] if the pattern is empty, exceeds the topic size limit, or has
-    /// a `>` before its end.
+    /// [`crate::ErrorKind::Invalid`] if the pattern is empty, exceeds the topic size limit, has
+    /// a `>` before its end, or has what only looks like a wildcard.
     fn from_str(text: &str) -> Result<Self> {
-        let refuse = |why: &str| {
-            Err(Error::invalid("reading a topic pattern", why)
-                .subject(format!("`{text}`"))
-                .advice("write orders.placed, orders.* or orders.>"))
-        };
-        if text.is_empty() || text.len() > Limits::NAME_BYTES_MAX {
-            return refuse("it must be 1 to 255 bytes long");
+        let pattern = Self::lenient(text)?;
+        match pattern.false_wildcard() {
+            Some(token) => Err(refusal(text, format!("`{token}` is not a wildcard"))),
+            None => Ok(pattern),
         }
-        let before = text.strip_suffix(".>").or_else(|| text.strip_suffix('>')).unwrap_or(text);
-        if before.split('.').any(|token| token == ">") {
-            return refuse("`>` matches all remaining tokens and must come last");
-        }
-        Ok(Self(text.into()))
     }
+}
+
+fn refusal(text: &str, why: impl Into<String>) -> Error {
+    Error::invalid("reading a topic pattern", why)
+        .subject(format!("`{text}`"))
+        .advice("write orders.* for one more token, or orders.> for one or more")
 }
 
 impl fmt::Display for TopicPattern {
@@ -133,11 +136,22 @@ mod tests {
         assert!(matches("*.placed", "orders.placed"));
         assert!(matches("*", "orders"));
         assert!(matches("*.placed", ".placed"));
-        assert!(!matches("ord*", "orders"));
         assert!(matches("orders.>", "orders.eu"));
         assert!(matches(">", "a") && matches(">", "a.b.c") && matches(">", "x y"));
         assert!(!matches("orders.>", "orders"));
         assert_eq!(TopicPattern::any(), ">".parse().unwrap());
+    }
+
+    #[test]
+    fn what_only_looks_like_a_wildcard_is_refused_unless_it_is_stored() {
+        for text in ["orders*", "orders.#", "#", "orders.**", "orders>", "orders.+.paid", "orders%"]
+        {
+            assert!(text.parse::<TopicPattern>().is_err(), "{text}");
+            assert!(TopicPattern::lenient(text).unwrap().matches(text), "{text}");
+        }
+        for text in ["chat.#general", "c++", "50%off"] {
+            assert!(matches(text, text), "{text}");
+        }
     }
 
     #[test]

@@ -300,11 +300,6 @@ impl<R> RelayBuilder<R> {
         self.0.clock = clock;
         self
     }
-
-    fn checked(self) -> Result<Parts> {
-        self.0.settings.warn_of_patterns();
-        self.0.checked()
-    }
 }
 
 impl RelayBuilder {
@@ -320,7 +315,7 @@ impl RelayBuilder {
     /// # Errors
     /// [`crate::ErrorKind::Invalid`], naming the invalid setting and its topics or target.
     pub fn build(self) -> Result<Relay> {
-        self.checked().map(|parts| Relay { parts })
+        self.0.checked().map(|parts| Relay { parts })
     }
 }
 

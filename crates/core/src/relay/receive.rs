@@ -66,7 +66,7 @@ impl RelayBuilder<Receiver> {
     /// # Errors
     /// [`crate::ErrorKind::Invalid`] names the setting that is out of range.
     pub fn build(self) -> Result<Receiver> {
-        self.checked().map(|parts| Receiver { parts })
+        self.0.checked().map(|parts| Receiver { parts })
     }
 }
 

@@ -264,10 +264,6 @@ impl RoutesBuilder {
             })
             .collect::<Result<Vec<_>>>()?;
 
-        for (topics, _) in &rules {
-            topics.log_warning();
-        }
-
         let takes_all = rules.first().filter(|(topics, _)| *topics == TopicPattern::any());
         Ok(Routes {
             resolves_members: false,

@@ -113,12 +113,6 @@ impl RelaySettings {
         }
     }
 
-    pub(crate) fn warn_of_patterns(&self) {
-        for Override { topics, .. } in &self.overrides {
-            topics.log_warning();
-        }
-    }
-
     /// Shrinks the window under [`Hold::All`], where each failure forces it to be fetched again.
     pub(super) fn bounded_by_hold(mut self) -> Self {
         if self.hold == Hold::All {

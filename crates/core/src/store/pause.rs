@@ -78,7 +78,7 @@ impl PauseScope {
     pub fn parse(kind: &str, name: &str) -> Option<Self> {
         match kind {
             "target" => Self::target(name).ok(),
-            "topic" => name.parse().ok().map(Self::Topic),
+            "topic" => TopicPattern::lenient(name).ok().map(Self::Topic),
             "key" => Self::key(name).ok(),
             _ => None,
         }

@@ -250,7 +250,6 @@ impl WorkerBuilder {
             } else if setup.settings.hold == Hold::All {
                 "subscribers keep order per key, so `hold` cannot be `all`"
             } else {
-                register::warn_of_mistakes(&setup);
                 if setup.has_timers {
                     setup.intakes = intake::all_of(&setup)?;
                     setup.share_write_lock();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use sendoff_core::ErrorKind;
 use sendoff_core::barrier::{BarrierId, Change, Changed};
 use sendoff_core::inbox::{ConsumerName, WhichDelivery};
+use sendoff_core::message::TopicPattern;
 use sendoff_core::store::{MessageAction, PauseScope, RepairResult, Resend};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -72,7 +73,8 @@ pub(crate) struct PauseSelection {
 impl PauseSelection {
     pub(crate) fn scope(&self) -> Result<PauseScope> {
         Ok(match self.kind.as_str() {
-            "topic" => PauseScope::Topic(self.name.parse()?),
+            // A stored pause can be resumed even if its pattern would now be refused.
+            "topic" => PauseScope::Topic(TopicPattern::lenient(&self.name)?),
             "key" => PauseScope::key(&self.name)?,
             "target" | "subscriber" => PauseScope::target(&self.name)?,
             _ => return Err(Failure::invalid("kind must be topic, key, target or subscriber")),
@@ -204,7 +206,7 @@ impl Service {
                 self.check_pause(which).await?;
                 let scope = which.scope()?;
                 if let PauseScope::Topic(pattern) = &scope {
-                    pattern.log_warning();
+                    pattern.as_str().parse::<TopicPattern>()?;
                 }
 
                 let is_new = self.store()?.pauses()?.pause(&scope, &which.reason).await?;

@@ -25,7 +25,7 @@ pub(super) async fn run(
     let wait =
         parse_duration(&arguments.wait).map_err(|why| Error::invalid("reading --wait", why))?;
     let (admin, selection) = (store.admin(), selection(arguments));
-    topic::warn_of_literal_wildcard(selection.topic.as_deref());
+    topic::check(selection.topic.as_deref())?;
     let deletes = matches!(action, MessageAction::Discard | MessageAction::Cancel);
     let asks = (deletes || !selection.is_explicit()) && !arguments.yes && !arguments.dry_run;
     if asks && !has_terminal() {

@@ -17,9 +17,10 @@ use crate::topic;
 /// How many rows of each state `count` reads.
 const COUNTED_MAX: u32 = 100_000;
 
-fn query(filter: &FilterArguments, scan: u32) -> MessageQuery {
-    topic::warn_of_literal_wildcard(filter.topic.as_deref());
-    MessageQuery {
+fn query(filter: &FilterArguments, scan: u32) -> Result<MessageQuery, Error> {
+    topic::check(filter.topic.as_deref())?;
+
+    Ok(MessageQuery {
         source: filter.source.clone(),
         subscriber: filter.subscriber.clone(),
         state: filter.state.clone(),
@@ -29,7 +30,7 @@ fn query(filter: &FilterArguments, scan: u32) -> MessageQuery {
         reason: filter.reason.clone(),
         scan: Some(scan),
         ..MessageQuery::default()
-    }
+    })
 }
 
 pub(super) async fn list(
@@ -43,7 +44,7 @@ pub(super) async fn list(
         return Err(error.advice("read the next page with --after").into());
     }
     let (after, limit) = (arguments.after.clone(), Some(arguments.limit));
-    let query = MessageQuery { after, limit, ..query(&arguments.filter, SCAN_MAX) };
+    let query = MessageQuery { after, limit, ..query(&arguments.filter, SCAN_MAX)? };
     let page = messages::list(store, &query).await.map_err(|error| store.explain(error))?;
     let mut text = match (page.messages.is_empty(), query.is_of_published()) {
         (true, true) if store.retention()?.retention().await? == Retention::DeleteBehind => {
@@ -155,7 +156,7 @@ pub(super) async fn count(
     filter: &FilterArguments,
     format: Format,
 ) -> CommandResult {
-    let counts = messages::count(&*store.admin(), &query(filter, COUNTED_MAX)).await;
+    let counts = messages::count(&*store.admin(), &query(filter, COUNTED_MAX)?).await;
     let counts = counts.map_err(|error| store.explain(error))?;
     let mut text = if counts.groups.is_empty() {
         "no message matches\n".to_owned()

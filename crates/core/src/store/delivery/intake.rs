@@ -20,7 +20,7 @@ pub(crate) fn to_broker_pattern(pattern: &TopicPattern) -> Result<TopicPattern> 
 
 /// Undoes [`to_broker_pattern`]. `None` for any other pattern.
 pub(crate) fn from_broker_pattern(pattern: &TopicPattern) -> Option<TopicPattern> {
-    pattern.as_str().strip_prefix(PATTERN_PREFIX)?.parse().ok()
+    TopicPattern::lenient(pattern.as_str().strip_prefix(PATTERN_PREFIX)?).ok()
 }
 
 /// A message from a broker.

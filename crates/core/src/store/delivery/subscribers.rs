@@ -69,7 +69,9 @@ impl Subscribers {
         }
 
         topics.extend(
-            topic.parse().ok().filter(|one| topic != GiveUp::TOPIC && !topics.contains(one)),
+            TopicPattern::lenient(topic)
+                .ok()
+                .filter(|one| topic != GiveUp::TOPIC && !topics.contains(one)),
         );
     }
 

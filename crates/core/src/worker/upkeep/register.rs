@@ -87,15 +87,6 @@ pub(in crate::worker) async fn guess_relays(
     Ok(())
 }
 
-/// Warns of valid patterns that probably do not match what the user meant.
-pub(in crate::worker) fn warn_of_mistakes(setup: &Setup) {
-    setup.settings.warn_of_patterns();
-
-    for subscriber in &setup.subscribers {
-        subscriber.topics.iter().for_each(TopicPattern::log_warning);
-    }
-}
-
 /// `registry` must have been read before this worker registered.
 pub(in crate::worker) async fn keep_published_topics(
     setup: &Setup,

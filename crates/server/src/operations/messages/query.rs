@@ -1,5 +1,6 @@
 //! The filter that an operator writes, and its validation.
 
+use sendoff_core::message::TopicPattern;
 use sendoff_core::store::delivery::EndedDelivery;
 use sendoff_core::store::{MessageFilter, Place};
 use sendoff_core::{Error, Result};
@@ -93,7 +94,7 @@ impl MessageQuery {
         filter.key.clone_from(&self.key);
         filter.error.clone_from(&self.error);
         filter.reason.clone_from(&self.reason);
-        filter.topics = self.topic.as_deref().map(str::parse).transpose()?;
+        filter.topics = self.topic.as_deref().map(TopicPattern::lenient).transpose()?;
         filter.rows_max = in_range("limit", self.limit.unwrap_or(filter.rows_max), 1_000)?;
         filter.scan_max = in_range("scan", self.scan.unwrap_or(filter.scan_max), SCAN_MAX)?;
         if self.is_of_outcomes() {

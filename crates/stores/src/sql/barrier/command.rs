@@ -7,6 +7,7 @@ use sendoff_core::barrier::{
     Ack, Answer, BarrierId, Change, Counting, Json, MemberName, OnDeadline, Outcome, Plan, Policy,
     Quota, Refusal, RefusalCode, Wanted,
 };
+use sendoff_core::message::TopicPattern;
 use sendoff_core::store::delivery::{BatchAction, BatchCommand};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -99,7 +100,7 @@ impl CreateBody {
         if self.first_failure_ends.is_some_and(Flag::is_set) {
             policy = policy.or_first_failure();
         }
-        let topics = self.answered_by.iter().flatten().map(|topic| topic.parse());
+        let topics = self.answered_by.iter().flatten().map(|topic| TopicPattern::lenient(topic));
         let topics: sendoff_core::Result<Vec<_>> = topics.collect();
         // Strict, because the sender cannot be told that an existing barrier differs.
         let mut plan = Plan::builder(id.clone())

@@ -57,6 +57,16 @@ final class Check {
         size("set of headers", size, 64 << 10);
     }
 
+    static void pattern(String pattern) {
+        that(!("." + topic(pattern)).contains(".>."), "> must come last in a topic pattern");
+
+        for (String token : pattern.split("\\.")) {
+            boolean isWildcard = token.equals("*") || token.equals(">");
+            boolean looksLikeOne = token.matches("\\+|.*[*>].*|.*[#%]");
+            that(isWildcard || !looksLikeOne, "in a topic pattern, " + token + " is not a wildcard; write * for one token, or > for the rest");
+        }
+    }
+
     static String topic(String topic) {
         that(!name("topic", topic).startsWith("$sendoff."), "topics that begin with $sendoff. are reserved");
         return topic;

@@ -55,7 +55,7 @@ public final class Plan {
     /** The topics whose handlers acknowledge the members. The deadline then waits only for their earlier messages. */
     public Plan answeredBy(String... topics) {
         Check.that(topics.length > 0 && topics.length <= ANSWER_TOPICS_MAX, "answeredBy needs 1 to " + ANSWER_TOPICS_MAX + " topics");
-        for (String topic : topics) Check.that(!("." + Check.topic(topic)).contains(".>."), "> must come last in a topic pattern");
+        for (String topic : topics) Check.pattern(topic);
         return set("answered_by", List.of(topics));
     }
 

@@ -28,10 +28,6 @@ impl Routing {
     pub(super) fn open(configuration: &Configuration) -> Result<Self, Error> {
         let table = configuration.routes();
         let Some(to) = configuration.set(&settings::TO) else {
-            for rule in &table.routes {
-                rule.topics.log_warning();
-            }
-
             let targets = table.targets.iter();
             let targets = targets.map(|one| Target::open(&one.name, &configuration.of_target(one)));
             let rules = table.routes.iter().map(|rule| (rule.topics.clone(), rule.target.clone()));

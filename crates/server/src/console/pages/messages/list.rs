@@ -77,8 +77,10 @@ fn messages(context: &Context, filter: &Filter, page: &Messages) -> Markup {
         _ if filter.is_narrowed() => "Nothing that matches is waiting here.",
         _ => "Nothing is waiting here.",
     };
-    let pattern = filter.query.topic.as_deref().and_then(|text| text.parse().ok());
-    let warning = pattern.as_ref().and_then(TopicPattern::warning).map(|text| capitalised(&text));
+    let pattern = filter.query.topic.as_deref().and_then(|text| TopicPattern::lenient(text).ok());
+    let warning = pattern.as_ref().and_then(TopicPattern::false_wildcard).map(|token| {
+        format!("In a topic, {token} matches literally. Write orders.* for one more token, or orders.> for one or more.")
+    });
     let hint = warning.as_deref().unwrap_or(hint);
 
     let headings = ["Message", "State", "Topic", "Key", "Attempts", "Sent"];

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use sendoff_core::barrier::LIVES;
+use sendoff_core::message::TopicPattern;
 use sendoff_core::store::delivery::{BatchBarrier, BatchCommand, BatchMember, Cancellation};
 
 use crate::sql::delivery::dialect::{Dialect, Param, Sql};
@@ -104,7 +105,8 @@ pub(super) fn to_barrier(mut row: Fields) -> (String, BatchBarrier) {
     let (id, mut barrier) = (text(&mut row), BatchBarrier::default());
     barrier.parent = row.lossy_text();
     let topics: Vec<String> = serde_json::from_str(&text(&mut row)).unwrap_or_default();
-    barrier.answered_by = topics.iter().filter_map(|topic| topic.parse().ok()).collect();
+    barrier.answered_by =
+        topics.iter().filter_map(|topic| TopicPattern::lenient(topic).ok()).collect();
     barrier.expires_in = duration(&mut row);
     barrier.cancellation = row.lossy_text().as_deref().map(Cancellation::parse);
     (id, barrier)
