@@ -20,6 +20,7 @@ mod lock;
 mod naming;
 #[cfg(feature = "nats")]
 pub mod nats;
+mod other_topics;
 mod percent;
 mod queue_name;
 #[cfg(feature = "rabbitmq")]

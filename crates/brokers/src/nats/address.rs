@@ -7,6 +7,7 @@ use sendoff_core::{Error, Result};
 use crate::endpoint::Endpoint;
 use crate::naming::Naming;
 use crate::nats::parameters::{self, Files, Parameters};
+use crate::other_topics::OtherTopics;
 use crate::percent;
 
 const PORT_DEFAULT: u16 = 4222;
@@ -146,6 +147,10 @@ impl NatsAddress {
 
     pub(crate) fn naming(&self) -> &Naming {
         &self.parameters.naming
+    }
+
+    pub(crate) fn other_topics(&self) -> OtherTopics {
+        self.parameters.other_topics
     }
 
     pub(crate) fn files(&self) -> &Files {

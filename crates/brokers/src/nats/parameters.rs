@@ -4,10 +4,11 @@ use std::path::PathBuf;
 
 use crate::broker_url::{TlsFiles, file};
 use crate::naming::Naming;
+use crate::other_topics::OtherTopics;
 use crate::percent;
 use crate::roles::{Effect, Usage};
 
-const NAMES: [&str; 14] = [
+const NAMES: [&str; 15] = [
     "prefix",
     "create",
     "replicas",
@@ -17,6 +18,7 @@ const NAMES: [&str; 14] = [
     "tls_first",
     "id_header",
     "key_header",
+    "other_topics",
     "credentials",
     "nkey",
     "ca",
@@ -28,7 +30,7 @@ const WITH_CREATE: Effect = Effect::With(&["create=true"]);
 
 pub(super) const PARAMETERS: &[Usage] = &[
     Usage::publishing_only(&["check_durability"]),
-    Usage::consuming_only(&["id_header", "key_header"]),
+    Usage::consuming_only(&["id_header", "key_header", "other_topics"]),
     Usage { names: &["replicas"], publishing: WITH_CREATE, consuming: WITH_CREATE },
 ];
 
@@ -42,6 +44,7 @@ pub(super) struct Parameters {
     pub(super) seeds_only: bool,
     pub(super) tls_first: bool,
     pub(super) naming: Naming,
+    pub(super) other_topics: OtherTopics,
     pub(super) files: Files,
 }
 
@@ -92,6 +95,7 @@ pub(super) fn parse(query: &str, tls: bool, login: bool) -> Result<Parameters, S
         tls_first,
         id_header,
         key_header,
+        other_topics,
         files @ ..,
     ] = values;
     let flag = |name: &str, value: Option<String>, default: bool| {
@@ -121,6 +125,7 @@ pub(super) fn parse(query: &str, tls: bool, login: bool) -> Result<Parameters, S
         seeds_only: !flag("discover", discover, true)?,
         tls_first,
         naming: Naming::new(id_header, key_header)?,
+        other_topics: OtherTopics::parse(other_topics.as_deref())?,
         files: parse_files(files, tls, login)?,
     })
 }

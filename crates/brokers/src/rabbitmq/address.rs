@@ -11,6 +11,7 @@ use sendoff_core::{Error, Result};
 use crate::broker_url::{BrokerUrl, TlsFiles};
 use crate::endpoint::Endpoint;
 use crate::naming::Naming;
+use crate::other_topics::OtherTopics;
 use crate::percent;
 use crate::roles::Effect::{Always, Never, With};
 use crate::roles::Usage;
@@ -25,7 +26,13 @@ const DELIVERY_LIMIT: i64 = 20;
 
 pub(super) const PARAMETERS: &[Usage] = &[
     Usage::publishing_only(&["max_message_size"]),
-    Usage::consuming_only(&["prefetch", "delivery_limit", "id_header", "key_header"]),
+    Usage::consuming_only(&[
+        "prefetch",
+        "delivery_limit",
+        "id_header",
+        "key_header",
+        "other_topics",
+    ]),
     Usage { names: &["exchange"], publishing: Always, consuming: With(&["create=true"]) },
     Usage { names: &["queue"], publishing: With(&["create=true"]), consuming: Always },
     Usage { names: &["shared"], publishing: With(&["create=true", "queue"]), consuming: Always },
@@ -57,6 +64,7 @@ pub(super) struct Address {
     /// How often a quorum queue redelivers a message before it drops it.
     pub(super) delivery_limit: Option<u64>,
     pub(super) naming: Naming,
+    pub(super) other_topics: OtherTopics,
     pub(super) body_bytes_max: usize,
     pub(super) management: Option<BrokerUrl>,
 }
@@ -100,6 +108,7 @@ impl Address {
             create,
             delivery_limit: delivery_limit.and_then(|limit| limit.try_into().ok()),
             naming: Naming::take(&mut query)?,
+            other_topics: OtherTopics::parse(query.take("other_topics").as_deref())?,
             shared: query.parse("shared")?.unwrap_or(false),
             prefetch: query.parse("prefetch")?.map_or(1_000, NonZeroU16::get),
             body_bytes_max: query

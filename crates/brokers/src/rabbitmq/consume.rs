@@ -308,6 +308,10 @@ impl Feed for QueueFeed {
         vec![queue]
     }
 
+    fn keeps_other_topics(&self) -> bool {
+        !self.is_stream.load(Ordering::Relaxed) && self.connector.address.other_topics.are_kept()
+    }
+
     fn decode_again(&self, placeholder: &Message) -> Result<Message> {
         decode_again(self.queue.as_str(), placeholder, &self.connector.address.naming)
     }

@@ -10,6 +10,7 @@ use sendoff_core::{Error, Result};
 use crate::broker_url::{BrokerUrl, Parameters, TlsFiles};
 use crate::endpoint::Endpoint;
 use crate::naming::Naming;
+use crate::other_topics::OtherTopics;
 use crate::percent;
 use crate::roles::Usage;
 
@@ -20,7 +21,7 @@ const NAME_BYTES_MAX: usize = 240;
 
 pub(super) const PARAMETERS: &[Usage] = &[
     Usage::publishing_only(&["maxlen", "wait_replicas", "check_durability", "max_bytes"]),
-    Usage::consuming_only(&["group", "ack_wait", "id_header", "key_header"]),
+    Usage::consuming_only(&["group", "ack_wait", "id_header", "key_header", "other_topics"]),
 ];
 
 /// A parsed URL. It displays without credentials.
@@ -40,6 +41,7 @@ pub(super) struct Address {
     pub(super) max_bytes: Option<NonZeroUsize>,
     pub(super) group: Option<String>,
     pub(super) naming: Naming,
+    pub(super) other_topics: OtherTopics,
     pub(super) ack_wait: Duration,
     pub(super) connect_timeout: Duration,
 }
@@ -117,6 +119,7 @@ impl Address {
             max_bytes: parameters.parse("max_bytes")?,
             group: name(parameters, "group")?,
             naming: Naming::take(parameters)?,
+            other_topics: OtherTopics::parse(parameters.take("other_topics").as_deref())?,
             ack_wait: duration(parameters, "ack_wait", "15s")?,
             connect_timeout: duration(parameters, "connect_timeout", "2s")?,
         };

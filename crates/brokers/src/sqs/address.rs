@@ -7,9 +7,11 @@ use sendoff_core::{Error, Result};
 
 use crate::broker_url::Parameters;
 use crate::naming::Naming;
+use crate::other_topics::OtherTopics;
 use crate::roles::Usage;
 
-pub(super) const PARAMETERS: &[Usage] = &[Usage::consuming_only(&["id_header", "key_header"])];
+pub(super) const PARAMETERS: &[Usage] =
+    &[Usage::consuming_only(&["id_header", "key_header", "other_topics"])];
 
 /// A queue's region, account and name.
 ///
@@ -24,6 +26,7 @@ pub struct SqsAddress {
     account: Option<String>,
     queue: String,
     pub(super) naming: Naming,
+    pub(super) other_topics: OtherTopics,
 }
 
 impl SqsAddress {
@@ -77,8 +80,8 @@ impl FromStr for SqsAddress {
             return refuse("it does not begin with sqs://");
         };
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-        let naming = match parse_query(query) {
-            Ok(naming) => naming,
+        let (naming, other_topics) = match parse_query(query) {
+            Ok(parameters) => parameters,
             Err(reason) => return refuse(&reason),
         };
         let parts: Vec<&str> = rest.split('/').collect();
@@ -101,14 +104,21 @@ impl FromStr for SqsAddress {
         if name.is_empty() || queue.len() > 80 || !name.chars().all(plain) {
             return refuse("the queue name must be 1 to 80 letters, digits, `-` or `_`");
         }
-        Ok(Self { region: region.to_owned(), account, queue: queue.to_owned(), naming })
+        Ok(Self {
+            region: region.to_owned(),
+            account,
+            queue: queue.to_owned(),
+            naming,
+            other_topics,
+        })
     }
 }
 
-fn parse_query(query: &str) -> Result<Naming, String> {
+fn parse_query(query: &str) -> Result<(Naming, OtherTopics), String> {
     let mut parameters = Parameters::from_query(query)?;
     let naming = Naming::take(&mut parameters)?;
-    parameters.finish().map(|()| naming)
+    let other_topics = OtherTopics::parse(parameters.take("other_topics").as_deref())?;
+    parameters.finish().map(|()| (naming, other_topics))
 }
 
 #[cfg(test)]

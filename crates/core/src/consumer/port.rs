@@ -24,6 +24,12 @@ pub trait Subscription: fmt::Debug + Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Whether a worker must quarantine a message that no subscriber takes, because its
+    /// acknowledgement would delete the only copy.
+    fn keeps_other_topics(&self) -> bool {
+        false
+    }
+
     /// The acknowledgement deadline, after which the broker redelivers a message.
     fn ack_wait(&self) -> Duration;
 

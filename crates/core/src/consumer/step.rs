@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
 use super::isolation::Isolation;
+use super::sink::NoSubscriber;
 use crate::error::{Error, ErrorKind};
 use crate::inbox::ConsumerName;
 use crate::message::Message;
@@ -249,6 +250,10 @@ impl HandlerError {
 
     /// The reason to store if this error is permanent.
     pub(crate) fn quarantine_reason(&self) -> QuarantineReason {
+        if self.find::<NoSubscriber>().is_some() {
+            return QuarantineReason::NoRoute;
+        }
+
         let from_target = self.find::<PublishError>().and_then(PublishError::quarantine_reason);
         from_target.unwrap_or(QuarantineReason::Permanent)
     }
@@ -261,7 +266,8 @@ impl HandlerError {
     pub(super) fn shown(&self, messages: &[Arc<Message>]) -> String {
         let cause = self.cause();
         let cause = cause.downcast_ref::<Permanent>().map_or(cause, Permanent::cause);
-        if cause.is::<Error>() || cause.is::<PublishError>() || cause.is::<Unpublished>() {
+        let is_publish_error = cause.is::<PublishError>() || cause.is::<Unpublished>();
+        if is_publish_error || cause.is::<Error>() || cause.is::<NoSubscriber>() {
             return self.to_string();
         }
 

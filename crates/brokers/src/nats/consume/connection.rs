@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_nats::connection::State;
-use async_nats::jetstream::stream::{ClusterInfo, Stream};
+use async_nats::jetstream::stream::{ClusterInfo, RetentionPolicy, Stream};
 use async_nats::{ConnectOptions, Event, jetstream};
 use sendoff_core::Result;
 
@@ -75,6 +75,9 @@ impl Connection {
         let (context, stream) = find_stream(subscription, &link).await?;
         let durable = Box::pin(Durable::open(subscription, &stream)).await?;
         subscription.max_deliver.store(durable.config.max_deliver, Ordering::Relaxed);
+        let ack_deletes = stream.cached_info().config.retention != RetentionPolicy::Limits;
+        subscription.ack_deletes.store(ack_deletes, Ordering::Relaxed);
+
         let (address, wait) = (&subscription.address, options.connect_timeout);
         let socket = Socket::open(address, &link.candidate, &options.client_name);
         let socket = tokio::time::timeout(wait, Box::pin(socket))

@@ -108,6 +108,8 @@ pub struct NatsSubscription {
     max_deliver: AtomicI64,
     /// The durable consumer's longest wait before a redelivery.
     longest_wait_secs: AtomicU64,
+    /// Whether it is an interest or work-queue stream.
+    ack_deletes: AtomicBool,
     refetcher: Refetcher,
 }
 
@@ -164,6 +166,7 @@ impl NatsSubscription {
             gap: AtomicBool::new(false),
             max_deliver: AtomicI64::new(0),
             longest_wait_secs: AtomicU64::new(0),
+            ack_deletes: AtomicBool::new(false),
             refetcher: Refetcher::default(),
         })
     }
@@ -335,6 +338,10 @@ impl Subscription for NatsSubscription {
         let mut queue = queue_name::describe(&parts, address.seeds(), address.naming());
         queue.is_named = self.options.durable.is_some();
         vec![queue]
+    }
+
+    fn keeps_other_topics(&self) -> bool {
+        self.ack_deletes.load(Ordering::Relaxed) && self.address.other_topics().are_kept()
     }
 
     fn decode_again(&self, placeholder: &Message) -> Result<Message> {

@@ -46,7 +46,7 @@ pub(super) struct Group {
     /// The same, or the stream that holds the elements reserved from the list.
     stream: String,
     name: String,
-    is_list: bool,
+    pub(super) is_list: bool,
     /// Acknowledgements are sent in the background.
     pub(super) denied_ack: RecentFailure,
 }

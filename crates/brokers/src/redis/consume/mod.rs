@@ -93,6 +93,10 @@ impl Subscription for RedisSubscription {
         self.group.queues()
     }
 
+    fn keeps_other_topics(&self) -> bool {
+        self.group.is_list && self.group.connector.address.other_topics.are_kept()
+    }
+
     fn decode_again(&self, placeholder: &Message) -> Result<Message> {
         entry::decode_again(&self.group.connector.address, &self.group.key, placeholder)
     }

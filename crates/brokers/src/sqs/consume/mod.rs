@@ -244,6 +244,10 @@ impl Subscription for SqsSubscription {
         vec![queue]
     }
 
+    fn keeps_other_topics(&self) -> bool {
+        self.address.other_topics.are_kept()
+    }
+
     fn decode_again(&self, placeholder: &Message) -> Result<Message> {
         read::decode_again(placeholder, &self.address.naming)
     }

@@ -228,7 +228,7 @@ fn on_rabbitmq() {
 
     let parameters = "queue=shop&connection_timeout=60000";
     let target = format!("{}?exchange=shop&create=true&{parameters}", host.url());
-    let url = format!("{}?id_header=id&{parameters}", host.url_at(proxy.port()));
+    let url = format!("{}?id_header=id&other_topics=drop&{parameters}", host.url_at(proxy.port()));
     let mut queue = Queue::new(target, url, ["rabbitmq", &host.url(), "shop"]);
     queue.proxy = Some(proxy);
     every_record_is_accounted_for(&queue, true);
@@ -254,7 +254,7 @@ fn on_sqs() {
     let endpoint = servers::amazon().unwrap();
     let name = format!("accounting-{:016x}", fastrand::u64(..));
     let target = format!("sqs://eu-central-1/{name}");
-    let url = format!("{target}?id_header=id");
+    let url = format!("{target}?id_header=id&other_topics=drop");
 
     let mut queue = Queue::new(target, url, ["sqs", &endpoint, &name]);
     queue.variables.push(("AWS_ENDPOINT_URL", endpoint));

@@ -1,6 +1,6 @@
 //! A worker's subscriber that reads from a real broker, and moves between a worker and `sendoff consume`.
 
-use sendoff_conformance::servers::free_port;
+use sendoff_conformance::servers::{self, free_port};
 use serde_json::{Value, json};
 
 use super::app::App;
@@ -59,6 +59,31 @@ fn a_brokers_outage_shows_without_its_password_and_leaves_the_worker_ready() {
     for text in [stored, application.relay.err(), folder.run(&["subscribers"]).ok().out] {
         assert!(text.contains("amqp://127.0.0.1") && !text.contains("hush"), "{text}");
     }
+}
+
+#[test]
+fn a_queues_message_of_another_topic_is_kept_until_a_subscriber_takes_it() {
+    let host = servers::rabbitmq().unwrap();
+    let broker = format!("{}?exchange=shop&create=true&connection_timeout=60000", host.url());
+
+    let shop = Folder::with_store();
+    run(&shop, "send --source shop --topic refunds --key a --id a0 a-body");
+    send(&shop, "a1");
+    shop.run(&["relay", "--once", "--to", &format!("{broker}&queue=billing")]).ok();
+
+    let folder = Folder::with_store();
+    let options = json!({ "protocol": 4, "broker": broker });
+    let mut application = Application::start_with(&folder, &options);
+    assert_eq!(application.answer("applied"), "a1");
+
+    let kept = || folder.run(&["quarantine", "list", "--inbox", "--json"]).ok().out;
+    until("the refund is kept", || kept().contains("no_route"));
+    application.stop();
+
+    let options = json!({ "protocol": 4, "broker": broker, "topics": ["refunds"] });
+    let mut application = Application::start_with(&folder, &options);
+    run(&folder, "quarantine requeue --inbox --all");
+    assert_eq!(application.answer("applied"), "a0");
 }
 
 #[test]

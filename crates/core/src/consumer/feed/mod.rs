@@ -34,6 +34,11 @@ pub trait Feed: fmt::Debug + Send + Sync + 'static {
         Vec::new()
     }
 
+    /// See [`Subscription::keeps_other_topics`](super::Subscription::keeps_other_topics).
+    fn keeps_other_topics(&self) -> bool {
+        false
+    }
+
     /// Returns up to `max` messages, waiting up to about a second for the first. It joins the group
     /// or queue if necessary. After joining, and after an error, all unacknowledged messages must
     /// come first, oldest first.

@@ -113,6 +113,10 @@ impl<F: Feed> Subscription for FeedSubscription<F> {
         self.shared.feed.queues()
     }
 
+    fn keeps_other_topics(&self) -> bool {
+        self.shared.feed.keeps_other_topics()
+    }
+
     fn decode_again(&self, placeholder: &Message) -> Result<Message> {
         self.shared.feed.decode_again(placeholder)
     }

@@ -19,6 +19,9 @@ pub(super) struct Routed<'a> {
     pub(super) shares: BTreeMap<&'a str, Share>,
     /// The topic of the last record that no subscriber takes.
     pub(super) ignored_topic: Option<&'a str>,
+    /// The index of a record that no subscriber takes, and that must not be dropped. Only the records
+    /// before it were routed.
+    pub(super) kept: Option<usize>,
 }
 
 /// One subscriber's part of the records.
@@ -42,7 +45,7 @@ pub(super) fn route<'a>(
     let mut routed = Routed::default();
     let mut seen = HashSet::new();
 
-    for record in records {
+    for (index, record) in records.iter().enumerate() {
         let readers = readers_of(intake, registry, record);
         let other_reading = LazyCell::new(|| record.other_reading().map(Arc::new));
         let mut is_taken = false;
@@ -72,6 +75,11 @@ pub(super) fn route<'a>(
             let detail = format!("the subscriber does not take the topic {}", record.topic());
             return Err(Error::invalid("handling a requeued record", detail));
         }
+        if intake.subscription.keeps_other_topics() {
+            routed.kept = Some(index);
+            break;
+        }
+
         routed.ignored_topic = Some(record.topic());
         for subscriber in readers {
             routed.shares.entry(subscriber).or_default().ignored += 1;

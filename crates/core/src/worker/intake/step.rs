@@ -13,7 +13,7 @@ use super::own_records::OwnRecords;
 use super::routing::{Routed, route};
 use super::store_of;
 use super::tally::Tally;
-use crate::consumer::{BulkStep, HandlerError, StepError};
+use crate::consumer::{BulkStep, HandlerError, NoSubscriber, StepError};
 use crate::error::{Error, ErrorKind, Result};
 use crate::inbox::ConsumerName;
 use crate::message::Message;
@@ -57,23 +57,25 @@ impl IntakeStep {
         }
     }
 
-    /// Halves the messages until the database takes them, so that a bad one fails alone.
-    async fn store_first(&self, messages: &[Arc<Message>]) -> Result<usize> {
+    /// Halves the messages until the database takes them, so that a bad one fails alone. Returns how many
+    /// it took, or `None` if the first one must be kept in the quarantine.
+    async fn store_first(&self, messages: &[Arc<Message>]) -> Result<Option<usize>> {
         let mut count = self.gate.admit(messages).await?;
         if count == 0 {
-            return Ok(0);
+            return Ok(Some(0));
         }
 
-        while let Err(error) = self.store(&messages[..count]).await {
-            if count <= 1 || !is_about_message(&error) {
-                return Err(error);
+        loop {
+            match self.store(&messages[..count]).await {
+                Ok(stored) => return Ok((stored > 0).then_some(stored)),
+                Err(error) if count <= 1 || !is_about_message(&error) => return Err(error),
+                Err(_) => count /= 2,
             }
-            count /= 2;
         }
-        Ok(count)
     }
 
-    async fn store(&self, records: &[Arc<Message>]) -> Result<()> {
+    /// Returns how many of the records it has stored or dropped. It stops at one that must be kept.
+    async fn store(&self, records: &[Arc<Message>]) -> Result<usize> {
         let records = &self.own_records.restore(&self.setup.store, records).await?;
 
         loop {
@@ -81,8 +83,9 @@ impl IntakeStep {
             let registry = self.read_registry().await?;
 
             let routed = route(&self.intake, &registry, records)?;
-            if may_drop || routed.ignored_topic.is_none() {
-                return self.write(routed).await;
+            if may_drop || (routed.ignored_topic.is_none() && routed.kept.is_none()) {
+                let count = routed.kept.unwrap_or(records.len());
+                return self.write(routed).await.map(|()| count);
             }
             sleep_until(self.may_drop_at).await;
         }
@@ -174,10 +177,14 @@ impl BulkStep for IntakeStep {
         let outage = result.as_ref().err().filter(|error| !is_about_message(error));
         self.intake.observed().error = outage.map(ToString::to_string);
 
-        result.map_err(|error| match is_about_message(&error) {
-            true => StepError::Handler(HandlerError::permanent(error)),
-            false => StepError::Store(error),
-        })
+        match result {
+            Ok(Some(count)) => Ok(count),
+            Ok(None) => Err(StepError::Handler(HandlerError::permanent(NoSubscriber))),
+            Err(error) if is_about_message(&error) => {
+                Err(StepError::Handler(HandlerError::permanent(error)))
+            }
+            Err(error) => Err(StepError::Store(error)),
+        }
     }
 
     fn consumers(&self) -> BTreeSet<ConsumerName> {
