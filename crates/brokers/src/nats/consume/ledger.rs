@@ -1,13 +1,14 @@
 //! Tracks which messages of a durable consumer have arrived, and which are not settled yet.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use async_nats::jetstream::consumer::SequenceInfo;
+use async_nats::jetstream::consumer::{Info, SequenceInfo};
 use tokio::time::Instant;
 
 use super::external::Metadata;
+use super::place::{Place, Stop};
 
 /// The loss of the latest deliveries leaves no gap, so only a comparison with the server shows it.
 const COMPARE_EVERY: Duration = Duration::from_secs(2);
@@ -18,6 +19,11 @@ pub(super) struct Ledger {
     received_up_to: u64,
     /// When each is fetched from the stream, unless the server delivers it or the consumer answers.
     unsettled: BTreeMap<u64, Instant>,
+    /// The unsettled messages that the server may not deliver again.
+    exhausted: BTreeSet<u64>,
+    max_deliver: u64,
+    /// The ranges ahead that another application took while this consumer was stopped, in order.
+    taken_elsewhere: VecDeque<RangeInclusive<u64>>,
     /// The server had delivered every message up to this one at the last comparison.
     delivered_up_to: u64,
     /// The consumer sequence number of the last delivery that is accounted for.
@@ -28,15 +34,51 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    pub(super) fn new(settled_up_to: u64, ack_wait: Duration) -> Self {
-        Self {
-            received_up_to: settled_up_to,
+    pub(super) fn new(place: Place, durable: &Info) -> Self {
+        let mut taken_elsewhere = VecDeque::new();
+        if let Some(Stop { exhausted_up_to, returned_up_to }) = place.stop {
+            let acknowledged_up_to = durable.ack_floor.stream_sequence.min(returned_up_to);
+            let returned = exhausted_up_to.saturating_add(1)..=acknowledged_up_to;
+            let later = returned_up_to.saturating_add(1)..=durable.delivered.stream_sequence;
+            taken_elsewhere.extend([returned, later].into_iter().filter(|range| !range.is_empty()));
+        }
+
+        let max_deliver = u64::try_from(durable.config.max_deliver).ok().filter(|max| *max > 0);
+        let mut ledger = Self {
+            received_up_to: place.settled_up_to,
             unsettled: BTreeMap::new(),
-            delivered_up_to: settled_up_to,
+            exhausted: BTreeSet::new(),
+            max_deliver: max_deliver.unwrap_or(u64::MAX),
+            taken_elsewhere,
+            delivered_up_to: place.settled_up_to,
             last_delivery: 0,
             compare_at: Instant::now(),
-            patience: ack_wait.saturating_mul(2),
-        }
+            patience: durable.config.ack_wait.saturating_mul(2),
+        };
+
+        ledger.skip_to(place.settled_up_to);
+        ledger.compare(&durable.delivered);
+        ledger
+    }
+
+    /// The place of a reader that has returned its deliveries, and will request no more.
+    pub(super) fn stop(&self, delivered: &SequenceInfo) -> Place {
+        let settled_up_to = self.settled_up_to();
+        let missing = self.missing();
+
+        // A delivery that never arrived may have been its message's last.
+        let lost_up_to = if delivered.consumer_sequence != self.last_delivery {
+            delivered.stream_sequence
+        } else if missing.is_empty() {
+            settled_up_to
+        } else {
+            *missing.end()
+        };
+
+        let exhausted_up_to = self.exhausted.last().copied().unwrap_or(0).max(lost_up_to);
+        let last_unsettled = self.unsettled.keys().next_back().copied().unwrap_or(0);
+        let stop = Stop { exhausted_up_to, returned_up_to: last_unsettled.max(exhausted_up_to) };
+        Place { settled_up_to, stop: Some(stop) }
     }
 
     pub(super) fn settled_up_to(&self) -> u64 {
@@ -57,6 +99,8 @@ impl Ledger {
         if delivered.consumer_sequence == 0 || delivered.stream_sequence < self.received_up_to {
             self.received_up_to = delivered.stream_sequence;
             self.unsettled.retain(|sequence, _| *sequence <= delivered.stream_sequence);
+            self.exhausted.retain(|sequence| *sequence <= delivered.stream_sequence);
+            self.taken_elsewhere.clear();
         }
     }
 
@@ -68,21 +112,32 @@ impl Ledger {
         }
 
         self.last_delivery = delivery.consumer_sequence;
-        self.receive(delivery.sequence);
+        self.receive(delivery.sequence, delivery.delivered >= self.max_deliver);
         true
     }
 
-    pub(super) fn receive(&mut self, sequence: u64) {
+    pub(super) fn receive(&mut self, sequence: u64, is_exhausted: bool) {
         self.skip_to(sequence);
         self.unsettled.insert(sequence, Instant::now() + self.patience);
+        if is_exhausted {
+            self.exhausted.insert(sequence);
+        }
     }
 
     pub(super) fn skip_to(&mut self, sequence: u64) {
         self.received_up_to = self.received_up_to.max(sequence);
+
+        while let Some(range) = self.taken_elsewhere.front()
+            && *range.start() <= self.received_up_to.saturating_add(1)
+        {
+            self.received_up_to = self.received_up_to.max(*range.end());
+            self.taken_elsewhere.pop_front();
+        }
     }
 
     pub(super) fn settle(&mut self, sequence: u64) {
         self.unsettled.remove(&sequence);
+        self.exhausted.remove(&sequence);
     }
 
     /// Fetches an unsettled message after `delay`.
@@ -105,6 +160,7 @@ impl Ledger {
 
     /// The messages that the server has delivered, but that have not arrived.
     pub(super) fn missing(&self) -> RangeInclusive<u64> {
-        self.received_up_to.saturating_add(1)..=self.delivered_up_to
+        let own_up_to = self.taken_elsewhere.front().map_or(u64::MAX, |range| range.start() - 1);
+        self.received_up_to.saturating_add(1)..=self.delivered_up_to.min(own_up_to)
     }
 }

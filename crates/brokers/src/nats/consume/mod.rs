@@ -8,6 +8,7 @@ mod connection;
 mod durable;
 mod external;
 mod ledger;
+mod place;
 mod protocol;
 mod puller;
 mod record;
@@ -360,6 +361,7 @@ impl Subscription for NatsSubscription {
         // The request outlives this call, so cancelling the call loses no deliveries.
         let mut slot = self.request.lock().await;
         if max == 0 {
+            self.refetcher.finish();
             return self.last(slot.take()).await;
         }
         if self.signals.take_interrupted() {
@@ -509,7 +511,9 @@ impl Subscription for NatsSubscription {
 
     async fn release(&self) -> Result<()> {
         *self.request.lock().await = None;
-        self.refetcher.release().await
+
+        let connection = self.connection.lock().await.clone();
+        self.refetcher.release(connection.as_deref()).await
     }
 
     fn is_last_chance(&self, delivery: &Delivery) -> bool {

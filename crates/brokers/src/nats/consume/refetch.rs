@@ -2,7 +2,8 @@
 //!
 //! The server forgets a message whose last delivery goes unanswered, and moves its acknowledgement
 //! floor past it. So the subscription keeps its own floor in the consumer's store, and accepts no
-//! delivery while an earlier one is missing.
+//! delivery while an earlier one is missing. After a clean stop, it trusts the server about what follows,
+//! because another application may have used the durable consumer meanwhile.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -16,6 +17,7 @@ use tokio::task::JoinSet;
 use super::connection::Connection;
 use super::external::Metadata;
 use super::ledger::Ledger;
+use super::place::Place;
 use super::protocol::Frame;
 use super::request::{BYTES_MAX, MESSAGES_MAX};
 use super::stored::Stored;
@@ -37,6 +39,8 @@ struct Shared {
     checkpoints: Mutex<Option<Checkpoints>>,
     session: Mutex<Option<Session>>,
     is_denied: AtomicBool,
+    /// The consumer has asked for its last deliveries. One that loses its lease does not.
+    is_finishing: AtomicBool,
 }
 
 /// Lasts from this process's first read until it releases its deliveries.
@@ -72,6 +76,8 @@ impl Refetcher {
         connection: &Arc<Connection>,
         max: usize,
     ) -> Result<Vec<Frame>, String> {
+        self.shared.is_finishing.store(false, Ordering::Relaxed);
+
         let checkpoints = lock(&self.shared.checkpoints).clone();
         let is_needed = connection.durable.config.max_deliver > 0 || self.is_active();
         let Some(checkpoints) = checkpoints else { return Ok(Vec::new()) };
@@ -115,15 +121,30 @@ impl Refetcher {
         }
     }
 
-    /// Saves the checkpoint for the next reader.
-    pub(super) async fn release(&self) -> sendoff_core::Result<()> {
+    pub(super) fn finish(&self) {
+        self.shared.is_finishing.store(true, Ordering::Relaxed);
+    }
+
+    /// Saves the checkpoint for the next reader. Without the server's answer, the stop counts as a crash.
+    pub(super) async fn release(
+        &self,
+        connection: Option<&Connection>,
+    ) -> sendoff_core::Result<()> {
         self.fetch.lock().await.shutdown().await;
         self.shared.is_denied.store(false, Ordering::Relaxed);
         let Some(mut session) = lock(&self.shared.session).take() else { return Ok(()) };
 
         session.saver.shutdown().await;
-        let settled_up_to = lock(&session.ledger).settled_up_to();
-        session.checkpoint.save(&settled_up_to.to_string()).await
+        let info = match connection.filter(|_| self.shared.is_finishing.load(Ordering::Relaxed)) {
+            Some(connection) => consumer_info(connection).await.ok(),
+            None => None,
+        };
+
+        let place = match info {
+            Some(info) => lock(&session.ledger).stop(&info.delivered),
+            None => Place::reading(lock(&session.ledger).settled_up_to()),
+        };
+        session.checkpoint.save(&place.to_string()).await
     }
 }
 
@@ -185,7 +206,7 @@ async fn fetch_lost(
             (Some(stored), _) => {
                 let sequence = stored.sequence;
                 let frame = stored.into_frame(connection, ledger.last_delivery)?;
-                ledger.receive(sequence);
+                ledger.receive(sequence, true);
                 bytes += frame.size_bytes();
                 frames.push(frame);
             }
@@ -210,7 +231,7 @@ impl Session {
         let name = format!("nats {} {durable}", stream.name);
         let checkpoint = checkpoints.expiring_with_inbox(&name).await.map_err(store_failed)?;
         let saved = checkpoint.load().await.map_err(store_failed)?;
-        let saved: Option<u64> = saved.and_then(|value| value.parse().ok());
+        let saved = saved.as_deref().and_then(Place::parse);
 
         // If the second request succeeds, the first did not fail because of an outage.
         let can_read = saved.is_some() || Stored::can_be_read(connection).await;
@@ -226,9 +247,8 @@ impl Session {
         }
 
         // Without a checkpoint, earlier messages may have been handled without this inbox.
-        let settled_up_to = saved.unwrap_or(info.delivered.stream_sequence);
-        let mut ledger = Ledger::new(settled_up_to, info.config.ack_wait);
-        ledger.compare(&info.delivered);
+        let place = saved.unwrap_or(Place::reading(info.delivered.stream_sequence));
+        let ledger = Ledger::new(place, &info);
         checkpoint.save(&ledger.settled_up_to().to_string()).await.map_err(store_failed)?;
 
         let ledger = Arc::new(Mutex::new(ledger));

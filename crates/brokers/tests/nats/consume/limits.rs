@@ -134,6 +134,40 @@ async fn what_another_application_took_earlier_is_not_fetched() {
     worker.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_another_application_took_after_a_clean_stop_is_not_fetched() {
+    // With one delivery, the server forgets the message that is unsettled at the stop.
+    for (max_deliver, expected) in [(5, vec!["4"]), (1, vec!["1", "4"])] {
+        let config = json!({ "max_deliver": max_deliver, "ack_wait": 30_000_000_000_u64 });
+        let fixture = with_durable(Server::current(&[]), config).await;
+        fixture.publish(&[message(1, "a")]).await;
+
+        let hangs = Log::of(|_, _, _| Box::pin(std::future::pending()));
+        let settings =
+            ConsumerSettings { cancel_after: std::time::Duration::ZERO, lease: TIMEOUT, ..quick() };
+        let first = fixture.consume_with("billing", patient_options(), settings.clone(), &hangs);
+        eventually("it is at work", || async { hangs.attempts("1").len() == 1 }).await;
+        first.stop().await;
+
+        fixture.publish(&[message(2, "a"), message(3, "a")]).await;
+        let other = fixture.subscription("billing", patient_options());
+        eventually("the other application has taken all", || async {
+            for delivery in other.next(1).await.unwrap() {
+                other.acknowledge(&delivery.receipt).await.unwrap();
+            }
+            other.backlog().await.unwrap().messages == Some(0)
+        })
+        .await;
+        other.next(0).await.unwrap();
+        fixture.publish(&[message(4, "a")]).await;
+
+        let log = Log::new();
+        let second = fixture.consume_with("billing", patient_options(), settings, &log);
+        assert_eq!(log.until(expected.len()).await, expected);
+        second.stop().await;
+    }
+}
+
 #[tokio::test]
 async fn the_wait_for_a_redelivery_is_the_durable_consumers_own() {
     let fixture = with_durable(Server::start(&[]), json!({ "ack_wait": 60_000_000_000_u64 })).await;
