@@ -76,6 +76,7 @@ fn example(name: &str, pem: &str) -> String {
         "group.protocol.type" => "consumer",
         "isolation.level" => "read_committed",
         "management" => "http://127.0.0.1:1",
+        "order" => "topic",
         "other_topics" => "drop",
         "partition.assignment.strategy" => "range",
         "partitioner" => "murmur2_random",

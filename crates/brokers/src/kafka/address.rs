@@ -22,6 +22,8 @@ pub(super) struct Address {
     pub(super) group: Option<String>,
     /// Whether every process of a consumer is active, on the partitions that it is assigned.
     pub(super) is_shared: bool,
+    /// Whether key order is needed only within each Kafka topic.
+    pub(super) orders_each_topic: bool,
     pub(super) naming: Naming,
     pub(super) properties: Properties,
 }
@@ -50,6 +52,11 @@ impl Address {
             return Err("`group` needs a name".to_owned());
         }
         let is_shared = url.parameters.parse("shared")?.unwrap_or(false);
+        let orders_each_topic = match url.parameters.take("order").as_deref() {
+            None | Some("key") => false,
+            Some("topic") => true,
+            Some(_) => return Err("`order` is neither `key` nor `topic`".to_owned()),
+        };
         let naming = Naming::take(&mut url.parameters)?;
         let slash = if topics.is_empty() { "" } else { "/" };
         let shown = format!("{}://{}{slash}{}", url.scheme, url.hosts(), url.path);
@@ -59,6 +66,7 @@ impl Address {
             topics,
             group,
             is_shared,
+            orders_each_topic,
             naming,
             properties: Properties::from_url(url, options)?,
         })

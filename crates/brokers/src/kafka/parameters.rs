@@ -7,6 +7,7 @@ pub(super) const PARAMETERS: &[Usage] = &[
     Usage::consuming_only(&[
         "group",
         "shared",
+        "order",
         "id_header",
         "key_header",
         "auto.commit.interval.ms",

@@ -157,7 +157,7 @@ impl Consumer {
     /// # Errors
     /// [`crate::ErrorKind::Invalid`] if the broker can redeliver for longer than the inbox retains
     /// records; see [`ConsumerSettings::accept_short_retention`]. This is checked once both are
-    /// reachable.
+    /// reachable. The same kind if the subscription [cannot keep key order](Subscription::check_key_order).
     pub async fn run(self, stop: impl Future<Output = ()> + Send) -> Result<ConsumerCounters> {
         engine::run(self.parts, Box::pin(stop)).await
     }

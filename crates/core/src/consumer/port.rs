@@ -147,6 +147,14 @@ pub trait Subscription: fmt::Debug + Send + Sync + 'static {
         true
     }
 
+    /// A consumer with [`super::KeyOrder::Kept`] calls this before it reads.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Invalid`] if the messages of a key could arrive out of order.
+    fn check_key_order(&self) -> Result<()> {
+        Ok(())
+    }
+
     /// Whether messages can stay unacknowledged for any time, without reaching a limit of the broker.
     fn can_hold(&self) -> bool {
         false

@@ -20,7 +20,7 @@ use sendoff_core::consumer::{
     BrokerBacklog, BrokerQueue, Checkpoints, Feed, FeedSubscription, Fetched, Subscription,
 };
 use sendoff_core::inbox::ConsumerName;
-use sendoff_core::{Message, Result};
+use sendoff_core::{Error, Message, Result};
 
 use self::history::History;
 use self::member::Member;
@@ -39,6 +39,7 @@ const LEAVE_WAIT: Duration = Duration::from_secs(10);
 /// the URL has `group=NAME`. It is joined at the first fetch.
 ///
 /// A partition's committed offset never passes a record that has not been acknowledged.
+/// Several topics need `order=topic`, unless the consumer keeps no key order.
 /// With `shared=true`, every process of the consumer is active, on the partitions that it is assigned.
 ///
 /// # Errors
@@ -59,16 +60,6 @@ pub(super) fn open(
     let group = address.group.clone().unwrap_or_else(|| consumer.as_str().to_owned());
     Member::check(&address, &group)?;
     Role::Consuming.warn_of_unused(PARAMETERS, url, &address.shown);
-
-    if address.topics.len() > 1 {
-        tracing::warn!(
-            event = "order_per_topic",
-            consumer = consumer.as_str(),
-            from = address.shown,
-            "key order holds only within each Kafka topic; to keep it across your topics, name \
-             one Kafka topic in the relay's URL, and consume that"
-        );
-    }
 
     let feed = KafkaFeed {
         address,
@@ -146,6 +137,19 @@ impl Feed for KafkaFeed {
 
     fn is_current(&self, position: &Position) -> bool {
         position.is_assigned()
+    }
+
+    fn check_key_order(&self) -> Result<()> {
+        let Address { topics, orders_each_topic, shown, .. } = &self.address;
+        if *orders_each_topic || topics.iter().all(|topic| *topic == topics[0]) {
+            return Ok(());
+        }
+
+        let cause = "Kafka keeps no order between its topics, so a key's messages could overtake each other";
+        Err(Error::invalid("subscribing", cause).subject(shown.clone()).advice(
+            "publish them to one Kafka topic and read that, or add order=topic to the URL to \
+             accept order within each topic",
+        ))
     }
 
     fn can_hold(&self) -> bool {

@@ -305,7 +305,8 @@ fn a_worker_warns_while_one_of_0_1_6_reads_its_queue() {
 fn members_of_a_kafka_group_get_only_the_topics_in_their_own_urls() {
     let kafka = servers::kafka().unwrap();
     let [common, own] = [(); 2].map(|()| kafka.fresh_topic(4, &[]).unwrap());
-    let url = |topics: &str| format!("{}/{topics}?group={common}&id_header=id", kafka.url());
+    let url =
+        |topics: &str| format!("{}/{topics}?group={common}&id_header=id&order=topic", kafka.url());
     let queue = |topics: &str, topic: &str| {
         Queue::new(String::new(), url(topics), ["kafka", &kafka.hosts(), topic])
     };

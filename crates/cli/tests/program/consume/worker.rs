@@ -87,6 +87,17 @@ fn a_queues_message_of_another_topic_is_kept_until_a_subscriber_takes_it() {
 }
 
 #[test]
+fn a_subscriber_of_several_kafka_topics_reads_nothing_and_says_why() {
+    let folder = Folder::with_store();
+    let broker = format!("kafka://127.0.0.1:{}/orders.placed,orders.paid", free_port().unwrap());
+    let _application =
+        Application::start_with(&folder, &json!({ "protocol": 4, "broker": broker }));
+
+    until("it is refused", || billing_of(&folder)["state"] == "not_reading");
+    assert!(billing_of(&folder).to_string().contains("order=topic"));
+}
+
+#[test]
 fn an_invalid_broker_is_refused_by_name() {
     let folder = Folder::with_store();
     for broker in

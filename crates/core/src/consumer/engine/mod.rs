@@ -185,10 +185,17 @@ impl Engine {
         });
     }
 
-    /// Checks the inbox retention, retrying until both the store and the broker respond.
+    async fn prepare(parts: &Parts) -> Result<()> {
+        if parts.settings.order == KeyOrder::Kept {
+            parts.subscription.check_key_order()?;
+        }
+        check_retention(parts).await
+    }
+
+    /// Prepares the subscription, retrying until both the store and the broker respond.
     async fn check(&mut self) -> Result<()> {
         loop {
-            let Err(error) = check_retention(&self.parts).await else { return Ok(()) };
+            let Err(error) = Self::prepare(&self.parts).await else { return Ok(()) };
             self.parts.progress.update(|status| status.broker_outage = Some(error.to_string()));
             if error.kind() == ErrorKind::Invalid {
                 return Err(error);

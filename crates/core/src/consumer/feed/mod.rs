@@ -104,6 +104,14 @@ pub trait Feed: fmt::Debug + Send + Sync + 'static {
         false
     }
 
+    /// See [`Subscription::check_key_order`](super::Subscription::check_key_order).
+    ///
+    /// # Errors
+    /// If the messages of a key could arrive out of order.
+    fn check_key_order(&self) -> Result<()> {
+        Ok(())
+    }
+
     /// See [`Subscription::can_hold`](super::Subscription::can_hold).
     fn can_hold(&self) -> bool {
         false

@@ -229,6 +229,10 @@ impl<F: Feed> Subscription for FeedSubscription<F> {
         self.shared.held().is_last_chance(delivery.position)
     }
 
+    fn check_key_order(&self) -> Result<()> {
+        self.shared.feed.check_key_order()
+    }
+
     fn can_hold(&self) -> bool {
         self.shared.feed.can_hold()
     }
