@@ -21,6 +21,7 @@ mod naming;
 #[cfg(feature = "nats")]
 pub mod nats;
 mod other_topics;
+mod owner;
 mod percent;
 mod queue_name;
 #[cfg(feature = "rabbitmq")]

@@ -78,6 +78,7 @@ fn example(name: &str, pem: &str) -> String {
         "management" => "http://127.0.0.1:1",
         "order" => "topic",
         "other_topics" => "drop",
+        "owner" => "any",
         "partition.assignment.strategy" => "range",
         "partitioner" => "murmur2_random",
         "queue.buffering.backpressure.threshold" => "1",

@@ -10,6 +10,7 @@ use super::topic::check_name;
 use crate::broker_url::BrokerUrl;
 use crate::endpoint::Endpoint;
 use crate::naming::Naming;
+use crate::owner::Ownership;
 
 pub(super) const EXAMPLE: &str = "kafka://127.0.0.1:9092";
 
@@ -24,6 +25,7 @@ pub(super) struct Address {
     pub(super) is_shared: bool,
     /// Whether key order is needed only within each Kafka topic.
     pub(super) orders_each_topic: bool,
+    pub(super) ownership: Ownership,
     pub(super) naming: Naming,
     pub(super) properties: Properties,
 }
@@ -57,6 +59,7 @@ impl Address {
             Some("topic") => true,
             Some(_) => return Err("`order` is neither `key` nor `topic`".to_owned()),
         };
+        let ownership = Ownership::parse(url.parameters.take("owner").as_deref())?;
         let naming = Naming::take(&mut url.parameters)?;
         let slash = if topics.is_empty() { "" } else { "/" };
         let shown = format!("{}://{}{slash}{}", url.scheme, url.hosts(), url.path);
@@ -67,6 +70,7 @@ impl Address {
             group,
             is_shared,
             orders_each_topic,
+            ownership,
             naming,
             properties: Properties::from_url(url, options)?,
         })

@@ -8,6 +8,7 @@ pub(super) const PARAMETERS: &[Usage] = &[
         "group",
         "shared",
         "order",
+        "owner",
         "id_header",
         "key_header",
         "auto.commit.interval.ms",

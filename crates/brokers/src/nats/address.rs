@@ -8,6 +8,7 @@ use crate::endpoint::Endpoint;
 use crate::naming::Naming;
 use crate::nats::parameters::{self, Files, Parameters};
 use crate::other_topics::OtherTopics;
+use crate::owner::Ownership;
 use crate::percent;
 
 const PORT_DEFAULT: u16 = 4222;
@@ -151,6 +152,10 @@ impl NatsAddress {
 
     pub(crate) fn other_topics(&self) -> OtherTopics {
         self.parameters.other_topics
+    }
+
+    pub(crate) fn ownership(&self) -> &Ownership {
+        &self.parameters.ownership
     }
 
     pub(crate) fn files(&self) -> &Files {

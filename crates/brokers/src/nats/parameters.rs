@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use crate::broker_url::{TlsFiles, file};
 use crate::naming::Naming;
 use crate::other_topics::OtherTopics;
+use crate::owner::Ownership;
 use crate::percent;
 use crate::roles::{Effect, Usage};
 
-const NAMES: [&str; 15] = [
+const NAMES: [&str; 16] = [
     "prefix",
     "create",
     "replicas",
@@ -19,6 +20,7 @@ const NAMES: [&str; 15] = [
     "id_header",
     "key_header",
     "other_topics",
+    "owner",
     "credentials",
     "nkey",
     "ca",
@@ -30,7 +32,7 @@ const WITH_CREATE: Effect = Effect::With(&["create=true"]);
 
 pub(super) const PARAMETERS: &[Usage] = &[
     Usage::publishing_only(&["check_durability"]),
-    Usage::consuming_only(&["id_header", "key_header", "other_topics"]),
+    Usage::consuming_only(&["id_header", "key_header", "other_topics", "owner"]),
     Usage { names: &["replicas"], publishing: WITH_CREATE, consuming: WITH_CREATE },
 ];
 
@@ -45,6 +47,7 @@ pub(super) struct Parameters {
     pub(super) tls_first: bool,
     pub(super) naming: Naming,
     pub(super) other_topics: OtherTopics,
+    pub(super) ownership: Ownership,
     pub(super) files: Files,
 }
 
@@ -96,6 +99,7 @@ pub(super) fn parse(query: &str, tls: bool, login: bool) -> Result<Parameters, S
         id_header,
         key_header,
         other_topics,
+        owner,
         files @ ..,
     ] = values;
     let flag = |name: &str, value: Option<String>, default: bool| {
@@ -126,6 +130,7 @@ pub(super) fn parse(query: &str, tls: bool, login: bool) -> Result<Parameters, S
         tls_first,
         naming: Naming::new(id_header, key_header)?,
         other_topics: OtherTopics::parse(other_topics.as_deref())?,
+        ownership: Ownership::parse(owner.as_deref())?,
         files: parse_files(files, tls, login)?,
     })
 }

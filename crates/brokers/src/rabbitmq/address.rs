@@ -12,6 +12,7 @@ use crate::broker_url::{BrokerUrl, TlsFiles};
 use crate::endpoint::Endpoint;
 use crate::naming::Naming;
 use crate::other_topics::OtherTopics;
+use crate::owner::Ownership;
 use crate::percent;
 use crate::roles::Effect::{Always, Never, With};
 use crate::roles::Usage;
@@ -32,6 +33,7 @@ pub(super) const PARAMETERS: &[Usage] = &[
         "id_header",
         "key_header",
         "other_topics",
+        "owner",
     ]),
     Usage { names: &["exchange"], publishing: Always, consuming: With(&["create=true"]) },
     Usage { names: &["queue"], publishing: With(&["create=true"]), consuming: Always },
@@ -65,6 +67,7 @@ pub(super) struct Address {
     pub(super) delivery_limit: Option<u64>,
     pub(super) naming: Naming,
     pub(super) other_topics: OtherTopics,
+    pub(super) ownership: Ownership,
     pub(super) body_bytes_max: usize,
     pub(super) management: Option<BrokerUrl>,
 }
@@ -109,6 +112,7 @@ impl Address {
             delivery_limit: delivery_limit.and_then(|limit| limit.try_into().ok()),
             naming: Naming::take(&mut query)?,
             other_topics: OtherTopics::parse(query.take("other_topics").as_deref())?,
+            ownership: Ownership::parse(query.take("owner").as_deref())?,
             shared: query.parse("shared")?.unwrap_or(false),
             prefetch: query.parse("prefetch")?.map_or(1_000, NonZeroU16::get),
             body_bytes_max: query

@@ -22,12 +22,14 @@ use super::address::{Address, PARAMETERS, short};
 use super::connection::{Connection, Connector};
 use super::fingerprint::fingerprint;
 use super::member::Member;
+use super::owner;
 use super::read::{decode_again, delivery_count, receive};
 use super::rejection::explain;
 use super::stream::{Resumption, StreamReader};
 use super::takeover::Takeover;
 use super::topology::{find_queue, is_for_one_consumer};
 use crate::lock::lock;
+use crate::owner::Owner;
 use crate::queue_name;
 use crate::roles::Role;
 
@@ -96,6 +98,10 @@ impl QueueFeed {
     fn checkpoint(&self) -> Option<Checkpoint> {
         let name = format!("amqp {} {}", self.connector.address.login.vhost, self.queue);
         lock(&self.checkpoints).as_ref().map(|all| all.lasting(&name))
+    }
+
+    fn database(&self) -> Option<Owner> {
+        self.connector.address.ownership.owner(lock(&self.checkpoints).as_ref()?)
     }
 
     /// Before the first join, only an earlier reader's checkpoint shows that the queue is a stream.
@@ -175,12 +181,33 @@ impl QueueFeed {
     async fn join(&self) -> Result<Arc<Member>> {
         // On the consumer's own connection, a reply would wait behind the deliveries.
         let control = self.connector.connect().await?;
-        let joined = Box::pin(self.join_beside(&control)).await;
+        let joined = Box::pin(self.join_as_owner(&control)).await;
         control.close().await;
 
         let member = Arc::new(joined?);
         self.is_stream.store(member.stream.is_some(), Ordering::Relaxed);
         *lock(&self.member) = Some(Arc::clone(&member));
+        Ok(member)
+    }
+
+    /// The check comes first, because a consumer that leaves again uses up its messages' deliveries.
+    async fn join_as_owner(&self, control: &Connection) -> Result<Member> {
+        let Some(database) = self.database() else {
+            return Box::pin(self.join_beside(control)).await;
+        };
+        let queue = self.queue.as_str();
+
+        let check = Box::pin(owner::check(&control.amqp, queue, &database));
+        if !self.connector.within(CONSUMING, check).await? {
+            return Err(database.refusal("queue", queue));
+        }
+
+        let member = Box::pin(self.join_beside(control)).await?;
+        let claim = Box::pin(owner::claim(&control.amqp, queue, &database));
+        if member.stream.is_none() && !self.connector.within(CONSUMING, claim).await? {
+            member.connection.close().await;
+            return Err(database.refusal("queue", queue));
+        }
         Ok(member)
     }
 

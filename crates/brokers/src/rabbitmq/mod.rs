@@ -15,6 +15,7 @@ mod fingerprint;
 mod frames;
 mod management;
 mod member;
+mod owner;
 mod publisher;
 mod queues;
 mod read;

@@ -7,6 +7,7 @@ use sendoff_core::{Error, ErrorKind, Message, PublishError};
 
 const ACCESS_REFUSED: u16 = 403;
 const NOT_FOUND: u16 = 404;
+const PRECONDITION_FAILED: u16 = 406;
 const NOT_ALLOWED: u16 = 530;
 pub(super) const PUBLISHING: &str = "publishing to RabbitMQ";
 
@@ -23,6 +24,15 @@ fn reply(error: &lapin::Error) -> Option<(u16, &str)> {
 /// Whether an exchange or queue does not exist. One whose node is down is also `NOT_FOUND`.
 pub(super) fn is_missing(error: &lapin::Error) -> bool {
     matches!(reply(error), Some((NOT_FOUND, text)) if text.starts_with("NOT_FOUND - no "))
+}
+
+pub(super) fn is_denied(error: &lapin::Error) -> bool {
+    matches!(reply(error), Some((ACCESS_REFUSED, _)))
+}
+
+/// Whether an exchange or queue was declared again with other arguments.
+pub(super) fn is_inequivalent(error: &lapin::Error) -> bool {
+    matches!(reply(error), Some((PRECONDITION_FAILED, _)))
 }
 
 pub(super) fn explain(operation: &'static str, error: &lapin::Error) -> Error {

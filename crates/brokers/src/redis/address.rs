@@ -11,6 +11,7 @@ use crate::broker_url::{BrokerUrl, Parameters, TlsFiles};
 use crate::endpoint::Endpoint;
 use crate::naming::Naming;
 use crate::other_topics::OtherTopics;
+use crate::owner::Ownership;
 use crate::percent;
 use crate::roles::Usage;
 
@@ -21,7 +22,14 @@ const NAME_BYTES_MAX: usize = 240;
 
 pub(super) const PARAMETERS: &[Usage] = &[
     Usage::publishing_only(&["maxlen", "wait_replicas", "check_durability", "max_bytes"]),
-    Usage::consuming_only(&["group", "ack_wait", "id_header", "key_header", "other_topics"]),
+    Usage::consuming_only(&[
+        "group",
+        "ack_wait",
+        "id_header",
+        "key_header",
+        "other_topics",
+        "owner",
+    ]),
 ];
 
 /// A parsed URL. It displays without credentials.
@@ -42,6 +50,7 @@ pub(super) struct Address {
     pub(super) group: Option<String>,
     pub(super) naming: Naming,
     pub(super) other_topics: OtherTopics,
+    pub(super) ownership: Ownership,
     pub(super) ack_wait: Duration,
     pub(super) connect_timeout: Duration,
 }
@@ -120,6 +129,7 @@ impl Address {
             group: name(parameters, "group")?,
             naming: Naming::take(parameters)?,
             other_topics: OtherTopics::parse(parameters.take("other_topics").as_deref())?,
+            ownership: Ownership::parse(parameters.take("owner").as_deref())?,
             ack_wait: duration(parameters, "ack_wait", "15s")?,
             connect_timeout: duration(parameters, "connect_timeout", "2s")?,
         };

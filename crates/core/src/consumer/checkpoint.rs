@@ -1,7 +1,7 @@
 //! A subscription's position, kept in the consumer's store for brokers that do not keep it.
 //!
 //! A RabbitMQ stream keeps no position. NATS moves its own past a message at `max_deliver`, and we do not
-//! edit a team's durable consumer. Their subscriptions save a checkpoint each second, in the inbox's table
+//! change a team's limit. Their subscriptions save a checkpoint each second, in the inbox's table
 //! of claims.
 
 use std::sync::{Arc, Weak};
@@ -31,10 +31,11 @@ pub struct Checkpoints {
     step: Option<Weak<dyn BulkStep>>,
     store: Arc<dyn ConsumerStore>,
     has_one_reader: bool,
+    database_id: Option<String>,
 }
 
 impl Checkpoints {
-    pub(super) fn of(parts: &Parts) -> Self {
+    pub(super) fn of(parts: &Parts, database_id: Option<String>) -> Self {
         let step = match &parts.sink {
             Sink::Single(_) => None,
             Sink::Bulk(step) => Some(Arc::downgrade(step)),
@@ -45,6 +46,7 @@ impl Checkpoints {
             step,
             store: Arc::clone(&parts.store),
             has_one_reader: parts.settings.order == KeyOrder::Kept,
+            database_id,
         }
     }
 
@@ -61,6 +63,12 @@ impl Checkpoints {
     #[must_use]
     pub fn has_one_reader(&self) -> bool {
         self.has_one_reader
+    }
+
+    /// See [`InboxAdmin::database_id`](crate::inbox::InboxAdmin::database_id).
+    #[must_use]
+    pub fn database_id(&self) -> Option<&str> {
+        self.database_id.as_deref()
     }
 
     /// The checkpoint of this name. It lasts for a year after it was last saved.

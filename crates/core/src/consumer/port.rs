@@ -138,7 +138,7 @@ pub trait Subscription: fmt::Debug + Send + Sync + 'static {
         None
     }
 
-    /// Gives the subscription a place for its position, before the first [`Self::next`].
+    /// Gives the subscription a place for its position, and the id of its database, before the first [`Self::next`].
     #[doc(hidden)]
     fn use_checkpoints(&self, _checkpoints: Checkpoints) {}
 

@@ -28,6 +28,15 @@ pub trait InboxAdmin: fmt::Debug + Send + Sync + 'static {
     /// If the database fails.
     async fn inbox_retention(&self) -> Result<Duration>;
 
+    /// The id under which this database owns its consumer groups at a broker: that of
+    /// [its outbox](crate::store::OutboxStore::outbox_id). With `None`, no owner is recorded or checked.
+    ///
+    /// # Errors
+    /// If the database fails.
+    async fn database_id(&self) -> Result<Option<String>> {
+        Ok(None)
+    }
+
     /// Sets the inbox retention for all consumers of this store.
     ///
     /// # Errors

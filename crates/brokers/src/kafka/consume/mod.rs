@@ -5,6 +5,7 @@ mod corruption;
 mod history;
 mod member;
 mod offsets;
+mod owner;
 mod queries;
 mod recreation;
 mod start;
@@ -30,6 +31,7 @@ use super::inspect::inspect;
 use super::parameters::PARAMETERS;
 use super::record::decode_again;
 use crate::lock::lock;
+use crate::owner::Owner;
 use crate::queue_name;
 use crate::roles::Role;
 
@@ -66,6 +68,7 @@ pub(super) fn open(
         group,
         member: Mutex::default(),
         history: Arc::default(),
+        owner: Mutex::default(),
         checkpoints: Mutex::default(),
     };
     Ok(Arc::new(FeedSubscription::new(feed)))
@@ -76,6 +79,7 @@ struct KafkaFeed {
     group: String,
     member: Mutex<Option<Arc<Member>>>,
     history: Arc<History>,
+    owner: Mutex<Option<Owner>>,
     /// Only with `auto.offset.reset=latest`.
     checkpoints: Mutex<Option<Checkpoints>>,
 }
@@ -83,10 +87,16 @@ struct KafkaFeed {
 impl KafkaFeed {
     fn join(&self) -> Result<Arc<Member>> {
         let mut slot = lock(&self.member);
+        if let Some(refusal) = slot.as_ref().and_then(|member| member.refusal()) {
+            return Err(refusal);
+        }
         if let Some(member) = slot.as_ref().filter(|member| !member.has_left()) {
             return Ok(Arc::clone(member));
         }
-        Ok(Arc::clone(slot.insert(Member::join(&self.address, &self.group, &self.history)?)))
+
+        let owner = lock(&self.owner).clone();
+        let member = Member::join(&self.address, &self.group, owner, &self.history)?;
+        Ok(Arc::clone(slot.insert(member)))
     }
 
     async fn synchronize_starts(&self) -> Result<()> {
@@ -161,6 +171,7 @@ impl Feed for KafkaFeed {
     }
 
     fn use_checkpoints(&self, checkpoints: Checkpoints) {
+        *lock(&self.owner) = self.address.ownership.owner(&checkpoints);
         if start::take_latest(&mut self.address.properties.config(&[])) {
             *lock(&self.checkpoints) = Some(checkpoints);
         }

@@ -23,7 +23,8 @@ use crate::lock::lock;
 
 /// Says that a partition without an offset was added later. Other clients, and releases before
 /// 0.1.6, also leave one without an offset if it has had no record since the group's start.
-const STARTED: &str = "sendoff:started";
+pub(super) const STARTED: &str = "sendoff:started";
+const RESET_PROPERTIES: [&str; 2] = ["auto.offset.reset", "topic.auto.offset.reset"];
 /// A checkpoint expires a year after it was last saved.
 const SAVE_EVERY: Duration = Duration::from_secs(86_400);
 
@@ -73,7 +74,7 @@ impl Starts {
 /// Replaces `latest` with `earliest`, and returns whether it was set.
 pub(super) fn take_latest(config: &mut ClientConfig) -> bool {
     let mut is_latest = false;
-    for name in ["auto.offset.reset", "topic.auto.offset.reset"] {
+    for name in RESET_PROPERTIES {
         let value = config.get(name).map(str::to_ascii_lowercase);
         if matches!(value.as_deref(), Some("latest" | "largest" | "end")) {
             config.set(name, "earliest");
@@ -81,6 +82,14 @@ pub(super) fn take_latest(config: &mut ClientConfig) -> bool {
         }
     }
     is_latest
+}
+
+/// Whether a partition without an offset stops, instead of starting at its beginning.
+pub(super) fn refuses_reset(config: &ClientConfig) -> bool {
+    RESET_PROPERTIES
+        .iter()
+        .filter_map(|name| config.get(name))
+        .any(|value| value.eq_ignore_ascii_case("error"))
 }
 
 pub(super) fn mark_started(offsets: &mut TopicPartitionList) {
@@ -121,7 +130,7 @@ fn commit_ends_of(
         );
     }
 
-    let has_started = commits.elements().iter().any(|entry| entry.metadata() == STARTED);
+    let has_started = commits.elements().iter().any(|entry| entry.metadata().contains(STARTED));
     if is_known_to_have_started || has_started || committed.len() == partitions.len() {
         return Ok(());
     }

@@ -74,6 +74,8 @@ impl Connection {
 
         let (context, stream) = find_stream(subscription, &link).await?;
         let durable = Box::pin(Durable::open(subscription, &stream)).await?;
+        Box::pin(subscription.claim(&context, &durable.config)).await?;
+
         subscription.max_deliver.store(durable.config.max_deliver, Ordering::Relaxed);
         let ack_deletes = stream.cached_info().config.retention != RetentionPolicy::Limits;
         subscription.ack_deletes.store(ack_deletes, Ordering::Relaxed);

@@ -2,12 +2,13 @@
 //!
 //! A missing durable consumer is created with explicit acknowledgements and unlimited deliveries.
 //! It reads the subjects under the URL's prefix, or all if the stream has none under the default
-//! prefix. An existing one is used unchanged if compatible.
+//! prefix. An existing one is used if compatible, and only its description is changed.
 
 mod connection;
 mod durable;
 mod external;
 mod ledger;
+mod owner;
 mod place;
 mod protocol;
 mod puller;
@@ -39,11 +40,13 @@ use serde_json::json;
 use tokio::sync::Mutex;
 use tokio::task::coop::unconstrained;
 
+use crate::lock::lock;
 use crate::nats::address::NatsAddress;
 use crate::nats::headers::read_delivery;
 use crate::nats::parameters::PARAMETERS;
 use crate::nats::servers::Servers;
 use crate::nats::subject::subject_of;
+use crate::owner::Owner;
 use crate::roles::Role;
 use crate::{percent, queue_name, raw};
 
@@ -111,6 +114,7 @@ pub struct NatsSubscription {
     longest_wait_secs: AtomicU64,
     /// Whether it is an interest or work-queue stream.
     ack_deletes: AtomicBool,
+    owner: std::sync::Mutex<Option<Owner>>,
     refetcher: Refetcher,
 }
 
@@ -168,6 +172,7 @@ impl NatsSubscription {
             max_deliver: AtomicI64::new(0),
             longest_wait_secs: AtomicU64::new(0),
             ack_deletes: AtomicBool::new(false),
+            owner: std::sync::Mutex::default(),
             refetcher: Refetcher::default(),
         })
     }
@@ -530,6 +535,7 @@ impl Subscription for NatsSubscription {
     }
 
     fn use_checkpoints(&self, checkpoints: Checkpoints) {
+        *lock(&self.owner) = self.address.ownership().owner(&checkpoints);
         self.refetcher.use_checkpoints(checkpoints);
     }
 
@@ -543,6 +549,13 @@ impl Subscription for NatsSubscription {
                 Ok(Response::Err { error }) => return Err(self.failed(error.to_string())),
                 Err(error) => return Err(self.failed(error.to_string())),
             };
+
+        if let Err(refusal) = self.check_owner(&info.config) {
+            // The next connection is refused too.
+            self.connection.lock().await.take();
+            self.signals.interrupted();
+            return Err(refusal);
+        }
 
         let mut backlog = BrokerBacklog::of(info.num_pending + info.num_ack_pending as u64);
         if paused {

@@ -1,11 +1,15 @@
 -- Reclaims idle entries, then reads new ones. KEYS[2], if given, is a list that feeds the stream.
+-- Returns nil if another database owns the group.
 local list, consumer, cursor, idle = KEYS[2], ARGV[2], ARGV[3], ARGV[4]
 local count, pending_max, bytes_max = tonumber(ARGV[5]), tonumber(ARGV[6]), tonumber(ARGV[7])
+local owner, takes_over = ARGV[8], ARGV[9] == '1'
 
 -- This changes nothing, but after its first write a script may allocate even at maxmemory.
 if list and redis.call('EXISTS', list) == 1 then redis.call('LTRIM', list, 0, -1) end
 
 local before, pending, info = join()
+if owner ~= '' and not claim(owner, takes_over) then return false end
+
 local deleted = list and 0 or take_deleted(info)
 local after, entries = before, {}
 

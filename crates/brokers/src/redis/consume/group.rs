@@ -1,6 +1,6 @@
 //! A consumer group and its commands.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use redis::{Cmd, cmd};
@@ -8,6 +8,8 @@ use sendoff_core::consumer::BrokerQueue;
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::{Error, Result};
 
+use crate::lock::lock;
+use crate::owner::Owner;
 use crate::queue_name;
 use crate::recent_failure::RecentFailure;
 use crate::redis::address::{Layout, PARAMETERS};
@@ -23,8 +25,12 @@ pub(super) const PENDING_MAX: u64 = 100_000;
 /// A fetch ends with the entry that reaches this size.
 const BYTES_MAX: usize = 4 << 20;
 
-const FETCH: &str =
-    concat!(include_str!("group.lua"), include_str!("deleted.lua"), include_str!("fetch.lua"));
+const FETCH: &str = concat!(
+    include_str!("group.lua"),
+    include_str!("deleted.lua"),
+    include_str!("owner.lua"),
+    include_str!("fetch.lua")
+);
 const BACKLOG: &str = concat!(include_str!("group.lua"), include_str!("backlog.lua"));
 const OUTSTANDING: &str = concat!(
     include_str!("group.lua"),
@@ -47,6 +53,7 @@ pub(super) struct Group {
     stream: String,
     name: String,
     pub(super) is_list: bool,
+    pub(super) owner: Mutex<Option<Owner>>,
     /// Acknowledgements are sent in the background.
     pub(super) denied_ack: RecentFailure,
 }
@@ -65,7 +72,15 @@ impl Group {
         };
         let name = address.group.as_deref().unwrap_or(consumer.as_str()).to_owned();
         let stream = if is_list { format!("{key}:sendoff:{name}") } else { key.clone() };
-        Ok(Self { connector, key, stream, name, is_list, denied_ack: RecentFailure::default() })
+        Ok(Self {
+            connector,
+            key,
+            stream,
+            name,
+            is_list,
+            owner: Mutex::default(),
+            denied_ack: RecentFailure::default(),
+        })
     }
 
     pub(super) fn queues(&self) -> Vec<BrokerQueue> {
@@ -103,7 +118,17 @@ impl Group {
     /// An empty `cursor` skips the search for idle entries.
     pub(super) fn fetch(&self, cursor: &str, count: usize) -> Cmd {
         let idle_ms = self.ack_wait().as_millis();
-        self.script(FETCH).arg((CONSUMER, cursor, idle_ms, count, PENDING_MAX, BYTES_MAX)).take()
+        let owner = lock(&self.owner).clone().map(|owner| (owner.id, owner.takes_over));
+
+        self.script(FETCH)
+            .arg((CONSUMER, cursor, idle_ms, count, PENDING_MAX, BYTES_MAX))
+            .arg(owner.unwrap_or_default())
+            .take()
+    }
+
+    /// The error of a fetch that has found another owner.
+    pub(super) fn refusal(&self) -> Option<Error> {
+        lock(&self.owner).as_ref().map(|owner| owner.refusal("group", &self.name))
     }
 
     /// Blocks until there is something to fetch, without taking it.

@@ -13,7 +13,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use redis::{Cmd, FromRedisValue};
 use sendoff_core::consumer::{
-    BrokerBacklog, BrokerQueue, Delivery, Outstanding, Receipt, Subscription,
+    BrokerBacklog, BrokerQueue, Checkpoints, Delivery, Outstanding, Receipt, Subscription,
 };
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::{Error, Message, Result};
@@ -25,6 +25,7 @@ use self::losses::Losses;
 use self::reader::Reader;
 use super::entry;
 use super::reply::{self, Failure};
+use crate::lock::lock;
 use crate::request::reply_to;
 
 /// Reads one stream, `redis://host?stream=NAME`, for a [`sendoff_core::Consumer`].
@@ -99,6 +100,10 @@ impl Subscription for RedisSubscription {
 
     fn decode_again(&self, placeholder: &Message) -> Result<Message> {
         entry::decode_again(&self.group.connector.address, &self.group.key, placeholder)
+    }
+
+    fn use_checkpoints(&self, checkpoints: Checkpoints) {
+        *lock(&self.group.owner) = self.group.connector.address.ownership.owner(&checkpoints);
     }
 
     fn ack_wait(&self) -> Duration {

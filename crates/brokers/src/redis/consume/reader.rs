@@ -69,21 +69,28 @@ impl Reader {
 
     pub(super) async fn fill(&mut self, max: usize) {
         self.error = match self.fetch(max.min(COUNT_MAX)).await {
-            Ok(entries) => self.decode(entries).err(),
+            Ok(Some(entries)) => self.decode(entries).err(),
+            Ok(None) => self.group.refusal(),
             Err(failure) => Some(failure.into_error(&self.group.connector.address)),
         };
         self.fetched_at = Instant::now();
     }
 
-    /// Any failure drops the connection: the server may have become a replica.
-    async fn fetch(&mut self, count: usize) -> Result<Vec<Entry>, Failure> {
+    /// Returns `None` if another database owns the group. Any failure drops the connection: the server
+    /// may have become a replica.
+    async fn fetch(&mut self, count: usize) -> Result<Option<Vec<Entry>>, Failure> {
         let connection = self.group.connector.reuse(self.connection.take()).await?;
         if self.cursor.is_empty() && Instant::now() >= self.next_pass {
             self.cursor.push('-');
         }
 
-        let (before, after, cursor, pending, deleted, entries): Fetched =
+        let fetched: Option<Fetched> =
             connection.query(&self.group.fetch(&self.cursor, count)).await?;
+        let Some((before, after, cursor, pending, deleted, entries)) = fetched else {
+            self.connection = Some(connection);
+            return Ok(None);
+        };
+
         self.losses.add_unread(deleted);
         if !std::mem::replace(&mut self.cursor, cursor).is_empty() {
             self.next_pass = Instant::now() + POLL;
@@ -96,7 +103,11 @@ impl Reader {
             connection.query::<()>(&self.group.wait(&after, POLL)).await?;
         }
         self.connection = Some(connection);
-        entries.into_iter().map(|entry| reply::parse(Some(entry))).collect()
+        entries
+            .into_iter()
+            .map(|entry| reply::parse(Some(entry)))
+            .collect::<Result<Vec<Entry>, Failure>>()
+            .map(Some)
     }
 
     fn decode(&mut self, entries: Vec<Entry>) -> Result<()> {

@@ -3,6 +3,7 @@
 mod accounting;
 mod app;
 mod avro;
+mod owners;
 mod records;
 mod worker;
 

@@ -45,7 +45,6 @@ pub(super) fn run(
 }
 
 async fn run_loop(parts: Parts, mut stop: BoxFuture<'_, ()>) -> Result<ConsumerCounters> {
-    parts.subscription.use_checkpoints(Checkpoints::of(&parts));
     let mut engine = Engine::new(parts);
     let checked = tokio::select! {
         biased;
@@ -189,6 +188,9 @@ impl Engine {
         if parts.settings.order == KeyOrder::Kept {
             parts.subscription.check_key_order()?;
         }
+
+        let database_id = parts.store.database_id().await?;
+        parts.subscription.use_checkpoints(Checkpoints::of(parts, database_id));
         check_retention(parts).await
     }
 

@@ -49,6 +49,10 @@ impl InboxAdmin for PostgresStore {
         Ok(rows.first().map_or(Duration::MAX, |row| Duration::from_micros(count(row, 0))))
     }
 
+    async fn database_id(&self) -> Result<Option<String>> {
+        sendoff_core::store::OutboxStore::outbox_id(self).await
+    }
+
     async fn set_inbox_retention(&self, keep_for: Duration) -> Result<()> {
         check_inbox_retention(keep_for)?;
         let keep_for = micros(keep_for);

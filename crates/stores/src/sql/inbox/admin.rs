@@ -291,6 +291,10 @@ macro_rules! impl_inbox_admin {
                     admin::retention(self).await
                 }
 
+                async fn database_id(&self) -> Result<Option<String>> {
+                    sendoff_core::store::OutboxStore::outbox_id(self).await
+                }
+
                 async fn set_inbox_retention(&self, keep_for: Duration) -> Result<()> {
                     admin::set_retention(self, keep_for).await
                 }

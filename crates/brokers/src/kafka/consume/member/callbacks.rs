@@ -58,16 +58,41 @@ impl ClientContext for Member {
     }
 }
 
+impl Member {
+    /// Call it before the assignment takes effect.
+    fn prepare(
+        &self,
+        client: &BaseConsumer<Self>,
+        assigned: &TopicPartitionList,
+    ) -> Result<(), Error> {
+        self.check_assignment(client, assigned).map_err(|error| {
+            Error::new(ErrorKind::Unreachable, "checking a Kafka group's owner")
+                .detail(error.to_string())
+        })?;
+        if lock(&self.state).is_leaving {
+            return Ok(());
+        }
+
+        if self.starts_at_end {
+            start::commit_ends(client, assigned, &self.history.starts).map_err(|error| {
+                let operation = "committing the offsets where a Kafka group starts";
+                Error::new(ErrorKind::Unexpected, operation).detail(error.to_string())
+            })?;
+        }
+
+        self.record_owner(client, assigned);
+        Ok(())
+    }
+}
+
 impl ConsumerContext for Member {
     fn pre_rebalance(&self, client: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
         let is_leaving = lock(&self.state).is_leaving;
         if let Rebalance::Assign(assigned) = rebalance
-            && self.starts_at_end
             && !is_leaving
-            && let Err(error) = start::commit_ends(client, assigned, &self.history.starts)
+            && let Err(error) = self.prepare(client, assigned)
         {
-            let operation = "committing the offsets where a Kafka group starts";
-            self.fail(Error::new(ErrorKind::Unexpected, operation).detail(error.to_string()));
+            self.fail(error);
         }
 
         if let Rebalance::Revoke(revoked) = rebalance {

@@ -42,6 +42,7 @@ impl Member {
                 return;
             }
 
+            self.check_owner(client);
             self.count_deleted(client);
             let measured = self.measure(client);
 

@@ -3,6 +3,7 @@
 
 mod callbacks;
 mod measuring;
+mod ownership;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::Ordering;
@@ -22,13 +23,14 @@ use super::backlog::{Resets, Watermarks};
 use super::corruption::{self, is_corruption};
 use super::history::History;
 use super::offsets::{Offsets, Partition, Position, list_of, partitions_in};
-use super::{recreation, start};
+use super::{owner, recreation, start};
 use crate::kafka::address::Address;
 use crate::kafka::diagnosis::{Diagnosis, check_config, code, setup_failed};
 use crate::kafka::record::receive;
 use crate::kafka::topic::{is_missing, unusable};
 use crate::lock::lock;
 use crate::naming::Naming;
+use crate::owner::Owner;
 
 const POLL: Duration = Duration::from_millis(50);
 const FETCH_WAIT: Duration = Duration::from_secs(1);
@@ -67,6 +69,8 @@ struct State {
     stopped: BTreeMap<Partition, String>,
     /// The topics in which the client's positions have lost their meaning.
     recreated: BTreeSet<String>,
+    /// When the group was found to belong to another database. Nothing is delivered or committed after that.
+    refused_at: Option<Instant>,
 }
 
 impl State {
@@ -81,8 +85,13 @@ pub(super) struct Member {
     diagnosis: Diagnosis,
     history: Arc<History>,
     topics: Vec<String>,
+    group: String,
+    owner: Option<Owner>,
+    /// It is committed with each offset.
+    metadata: String,
     naming: Naming,
     starts_at_end: bool,
+    refuses_reset: bool,
     is_shared: bool,
     /// Under the newer protocol, a revocation is not followed by an assignment, and a member
     /// without partitions may never get one.
@@ -131,6 +140,7 @@ impl Member {
     pub(super) fn join(
         address: &Address,
         group: &str,
+        owner: Option<Owner>,
         history: &Arc<History>,
     ) -> Result<Arc<Self>> {
         let mut config = Self::config(address, group);
@@ -139,6 +149,10 @@ impl Member {
             // The limit now applies to each partition.
             config.set("queued.max.messages.kbytes", "512");
         }
+
+        let starts_at_end = start::take_latest(&mut config);
+        let words =
+            [starts_at_end.then(|| start::STARTED.to_owned()), owner.as_ref().map(owner::mark)];
 
         let has_classic_protocol = config.get("group.protocol") != Some("consumer");
         let member = Self {
@@ -150,7 +164,11 @@ impl Member {
             history: Arc::clone(history),
             topics: address.topics.clone(),
             naming: address.naming.clone(),
-            starts_at_end: start::take_latest(&mut config),
+            group: group.to_owned(),
+            owner,
+            metadata: Vec::from_iter(words.into_iter().flatten()).join(" "),
+            starts_at_end,
+            refuses_reset: start::refuses_reset(&config),
             is_shared: address.is_shared,
             has_classic_protocol,
             has_split_queues,
@@ -243,10 +261,19 @@ impl Member {
     }
 
     fn keep_polling(&self, client: &Arc<BaseConsumer<Self>>) -> Result<()> {
-        let mut queues = Vec::new();
-        if self.has_split_queues {
+        if self.has_split_queues || self.owner.is_some() {
             // Runs the callback for the first token.
             drop(client.poll(POLL));
+        }
+
+        // Joining would interrupt the owner's members.
+        self.check_owner(client);
+        if lock(&self.state).is_leaving {
+            return Ok(());
+        }
+
+        let mut queues = Vec::new();
+        if self.has_split_queues {
             queues = corruption::split_queues(client, &self.topics);
         }
 
@@ -357,7 +384,7 @@ impl Member {
     fn receive(&self, record: &BorrowedMessage<'_>) {
         let content = receive(record, &self.naming);
         let mut state = lock(&self.state);
-        if state.recreated.contains(record.topic()) {
+        if state.recreated.contains(record.topic()) || state.refused_at.is_some() {
             return;
         }
 
@@ -434,14 +461,18 @@ impl Member {
     /// Starts from the client's positions, because they also pass aborted records and transaction
     /// markers, and carry the leader epoch by which the next member detects a truncated log.
     fn store_offsets(&self, client: &BaseConsumer<Self>) {
-        if !lock(&self.state).recreated.is_empty() {
+        let state = lock(&self.state);
+        if !state.recreated.is_empty() || state.refused_at.is_some() {
             return;
         }
+        drop(state);
 
         if let Ok(mut positions) = client.position() {
             lock(&self.state).offsets.hold_back(&mut positions);
-            if self.starts_at_end {
-                start::mark_started(&mut positions);
+            if !self.metadata.is_empty() {
+                for mut position in positions.elements() {
+                    position.set_metadata(&self.metadata);
+                }
             }
             self.commit_callback(client.store_offsets(&positions), &positions);
         }
