@@ -76,3 +76,9 @@ sendoff_conformance::inbox_suite!(Memory);
 async fn a_checkpoint_is_kept_until_it_expires() -> sendoff_core::Result<()> {
     sendoff_conformance::inbox::checkpoint::a_checkpoint_is_kept_until_it_expires::<Memory>().await
 }
+
+#[tokio::test]
+async fn a_held_entry_waits_for_the_first_of_its_line() -> sendoff_core::Result<()> {
+    sendoff_conformance::inbox::lines::a_held_entry_waits_for_the_first_of_its_line::<Memory>()
+        .await
+}

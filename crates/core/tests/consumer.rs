@@ -443,10 +443,65 @@ async fn a_connection_that_a_handler_loses_again_uses_an_attempt() {
     let step = Arc::new(Disconnecting::default());
     let settings = ConsumerSettings { attempts_max: Some(1), ..ConsumerSettings::default() };
     let consumer = Consumer::new(&name, broker, store.clone(), step, settings).unwrap();
-    let counters = consumer.run(sleep(SECOND * 60)).await.unwrap();
+    let counters = consumer.continue_after_quarantine().run(sleep(SECOND * 60)).await.unwrap();
     assert_eq!(counters.handled, 1);
 
     let page = DeliveryQuery { rows_max: 10, ..DeliveryQuery::default() };
     let entries = store.quarantined_deliveries(&page).await.unwrap();
     assert!(entries.iter().map(|entry| &entry.topic).eq(["2"]));
+}
+
+/// Rejects the topic `rejected`, fails each message of the topic `flaky` once, and records the others' ids.
+#[derive(Debug, Default)]
+struct Choosy {
+    failed: Mutex<HashSet<String>>,
+    applied: Mutex<String>,
+}
+
+#[async_trait]
+impl Step for Choosy {
+    async fn handle(&self, _: &ConsumerName, message: &Message) -> Result<Handled, StepError> {
+        match message.topic() {
+            "rejected" => Err(StepError::Handler(HandlerError::permanent("never"))),
+            "flaky" if self.failed.lock().unwrap().insert(message.id().to_owned()) => {
+                Err(StepError::Handler(HandlerError::retry("not yet")))
+            }
+            _ => {
+                self.applied.lock().unwrap().push_str(message.id());
+                Ok(Handled::First)
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quarantined_message_holds_its_key_across_a_restart_until_it_is_discarded() {
+    let broker = Arc::new(Broker::default());
+    let store = Arc::new(MemoryStore::new());
+    let step = Arc::new(Choosy::default());
+    let send = |id: &str, topic: &str, key: &str| {
+        broker.send(Message::builder("test", topic).id(id).key(key).build().unwrap());
+    };
+    let applied_after_a_run = async || {
+        let name = ConsumerName::new("test").unwrap();
+        let settings = ConsumerSettings::default();
+        let consumer = Consumer::new(&name, broker.clone(), store.clone(), step.clone(), settings);
+        consumer.unwrap().run(sleep(SECOND * 60)).await.unwrap();
+        std::mem::take(&mut *step.applied.lock().unwrap())
+    };
+    let all = WhichDelivery { consumer: None, which: Which::All };
+
+    send("1", "rejected", "ada");
+    send("2", "flaky", "ada");
+    send("3", "good", "bob");
+    assert_eq!(applied_after_a_run().await, "3");
+    assert_eq!(broker.counts(), (0, 0));
+
+    send("4", "good", "ada");
+    assert_eq!(store.requeue_deliveries(&all).await.unwrap(), 1);
+    assert_eq!(applied_after_a_run().await, "");
+
+    assert_eq!(store.discard_deliveries(&all).await.unwrap(), 1);
+    send("5", "good", "ada");
+    assert_eq!(applied_after_a_run().await, "245");
 }

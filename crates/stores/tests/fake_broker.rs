@@ -128,7 +128,7 @@ pub(crate) async fn consume(
 ) {
     let inbox = store.inbox().unwrap();
     let consumer = Consumer::new(&billing(), broker.clone(), inbox, step, settings).unwrap();
-    Box::pin(consumer.run(stop)).await.unwrap();
+    Box::pin(consumer.continue_after_quarantine().run(stop)).await.unwrap();
 }
 
 pub(crate) async fn quarantined(store: &Store) -> Vec<QuarantinedDelivery> {

@@ -114,6 +114,12 @@ async fn a_checkpoint_is_kept_until_it_expires() -> sendoff_core::Result<()> {
         .await
 }
 
+#[tokio::test]
+async fn a_held_entry_waits_for_the_first_of_its_line() -> sendoff_core::Result<()> {
+    sendoff_conformance::inbox::lines::a_held_entry_waits_for_the_first_of_its_line::<Postgresql>()
+        .await
+}
+
 mod through_a_pooler {
     type Postgresql = super::Database<super::Pooled>;
 

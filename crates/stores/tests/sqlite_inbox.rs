@@ -116,6 +116,13 @@ mod in_rusqlite {
             .await
     }
 
+    #[tokio::test]
+    async fn a_held_entry_waits_for_the_first_of_its_line() -> sendoff_core::Result<()> {
+        sendoff_conformance::inbox::lines::a_held_entry_waits_for_the_first_of_its_line::<Rusqlite>(
+        )
+        .await
+    }
+
     pub(super) const CASES: &[&str] = LISTED;
 }
 

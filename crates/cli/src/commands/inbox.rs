@@ -82,6 +82,14 @@ pub(super) async fn beside(store: &Store, limit: u32) -> Result<(Vec<Value>, Str
     Ok((messages.iter().map(as_json).collect(), text))
 }
 
+fn state_of(message: &QuarantinedDelivery) -> &'static str {
+    match message.requeued_at {
+        None => "quarantined",
+        Some(_) if message.reason == sendoff::inbox::HELD => "waiting",
+        Some(_) => "requeued",
+    }
+}
+
 fn as_table(messages: &[QuarantinedDelivery]) -> String {
     let rows: Vec<Vec<String>> = messages
         .iter()
@@ -94,7 +102,7 @@ fn as_table(messages: &[QuarantinedDelivery]) -> String {
                 shown(&message.topic),
                 cell(message.key.as_deref()),
                 message.reason.clone(),
-                if message.requeued_at.is_some() { "requeued" } else { "quarantined" }.to_owned(),
+                state_of(message).to_owned(),
                 shown(message.error.as_deref().unwrap_or_default()),
             ]
         })

@@ -162,6 +162,7 @@ async fn deliveries(store: &Store, arguments: &ResolveArguments) -> Result<Vec<L
         page.retain(|one| {
             matches(&arguments.source, &one.source) && matches(&arguments.reason, &one.reason)
         });
+        page.retain(|one| arguments.id.is_some() || one.reason != sendoff::inbox::HELD);
         names.extend(page.into_iter().map(|one| Listed {
             name: [one.source, one.id, one.topic].map(Some),
             is_requeued: one.requeued_at.is_some(),

@@ -60,7 +60,8 @@ impl QuarantineView<'_> {
 
 /// A message that a consumer has quarantined.
 pub(super) fn delivery_text(message: &QuarantinedDelivery) -> String {
-    let requeued = message.requeued_at.map(|at| format!("{at}; its consumer handles it next"));
+    let requeued_at = message.requeued_at.filter(|_| message.reason != sendoff::inbox::HELD);
+    let requeued = requeued_at.map(|at| format!("{at}; its consumer handles it next"));
     let view = QuarantineView {
         id: &message.id,
         consumer: Some(&message.consumer),

@@ -207,6 +207,9 @@ settings! { CONSUME:
     CONSUME_ATTEMPTS_MAX = Setting::new("consume.attempts_max", Kind::CountOrNever)
         .default("never").flag("attempts-max", "N")
         .help("Failed attempts before a message is quarantined; outages do not count");
+    CONSUME_CONTINUE_AFTER_QUARANTINE = Setting::new("consume.continue_after_quarantine", Kind::Word(&["true", "false"]))
+        .default("false")
+        .help("Let later messages of a key overtake one that is quarantined");
     CONSUME_BACKOFF_FIRST = Setting::new("consume.backoff_first", Kind::Duration)
         .default("200ms").flag("backoff-first", "DURATION")
         .help("Delay after the first failure; doubles with each further failure");

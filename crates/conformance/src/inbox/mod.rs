@@ -14,6 +14,7 @@ pub mod checkpoint;
 pub mod claim;
 pub mod concurrency;
 mod fixture;
+pub mod lines;
 mod list;
 pub mod quarantine;
 pub mod retention;

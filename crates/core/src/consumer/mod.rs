@@ -15,7 +15,8 @@
 //! Brokers implement [`Subscription`] or [`Feed`], and database drivers implement [`Step`].
 //!
 //! A handler that ignores an error that ended its transaction is retried. An undecodable delivery is
-//! quarantined at once. The key of a quarantined message continues.
+//! quarantined at once. Later messages of a quarantined one's key are held in the store, until it has
+//! been handled or discarded.
 //!
 //! While the database is unavailable, the consumer counts no attempts. A handler that loses its connection
 //! twice in a row while the database responds does use one.
@@ -27,6 +28,7 @@ mod checkpoint;
 mod crashes;
 mod engine;
 mod feed;
+mod holds;
 mod isolation;
 mod lease;
 mod outage;
@@ -90,6 +92,7 @@ pub(crate) struct Parts {
     pub(crate) clock: Clock,
     pub(crate) progress: ConsumerProgress,
     pub(crate) counts_crashes: bool,
+    pub(crate) holds_keys: bool,
 }
 
 impl fmt::Debug for Consumer {
@@ -125,6 +128,7 @@ impl Consumer {
                 clock: Clock::system(),
                 progress,
                 counts_crashes: true,
+                holds_keys: true,
             },
         })
     }
@@ -133,6 +137,12 @@ impl Consumer {
     /// For steps that batch their commits and that no message can crash.
     pub fn without_crash_counting(mut self) -> Self {
         self.parts.counts_crashes = false;
+        self
+    }
+
+    /// Lets later messages of a key overtake one that is quarantined. By default they are held.
+    pub fn continue_after_quarantine(mut self) -> Self {
+        self.parts.holds_keys = false;
         self
     }
 

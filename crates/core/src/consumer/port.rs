@@ -147,6 +147,11 @@ pub trait Subscription: fmt::Debug + Send + Sync + 'static {
         true
     }
 
+    /// Whether the broker keeps key order for any consumer, by handing out one message of a key at a time.
+    fn orders_keys_itself(&self) -> bool {
+        false
+    }
+
     /// A consumer with [`super::KeyOrder::Kept`] calls this before it reads.
     ///
     /// # Errors

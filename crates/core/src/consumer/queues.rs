@@ -417,6 +417,16 @@ impl KeyQueues {
         receipt
     }
 
+    /// Counts a failure of a message that stays in memory.
+    pub(super) fn count_failure(&mut self, position: Position) {
+        if let Some(key) = self.keys.get(&position)
+            && let Some(Slot::Buffered(buffered)) =
+                self.queues.get_mut(key).and_then(|queue| queue.get_mut(&position))
+        {
+            buffered.failures = buffered.failures.saturating_add(1);
+        }
+    }
+
     /// Returns how many times a message has failed.
     pub(super) fn failures(&self, position: Position) -> u32 {
         match self.slot(position) {

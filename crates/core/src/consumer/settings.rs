@@ -43,7 +43,7 @@ pub struct ConsumerSettings {
 /// Whether messages of one key are applied in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum KeyOrder {
-    /// A message waits until earlier ones with its key are applied or quarantined. One process per
+    /// A message waits until earlier ones with its key are applied or discarded. One process per
     /// consumer name is active; the others stand by. With `shared=true` on Kafka, all are active.
     #[default]
     Kept,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::crashes::{CrashCheck, CrashCounter};
+use super::holds::Holds;
 use super::queues::{Position, Work};
 use super::step::{Handled, StepError, is_disconnect_in_handler};
 use super::timeout::{ENDS_WITHIN, run_within};
@@ -24,6 +25,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const DELAY_MIN: Duration = Duration::from_millis(100);
 /// How many messages with a lost connection are remembered. Some never return to this process.
 const DISCONNECTED_MAX: usize = 10_000;
+/// Messages from the quarantine are read a page at a time, so one that was held must not fail for ever.
+const HELD_ATTEMPTS_MAX: u32 = 10;
 
 /// The result of handling a message.
 #[derive(Debug)]
@@ -41,6 +44,8 @@ pub(super) enum End {
     Closed,
     /// The message was quarantined.
     Quarantined,
+    /// The message waits in the quarantine, behind an earlier one of its key.
+    Held,
     /// The message will be retried.
     Failed(String),
     /// The store could not be used.
@@ -59,7 +64,7 @@ impl End {
     /// Why the call failed, if the message remains.
     pub(super) fn error(&self) -> Option<&str> {
         match self {
-            Self::Handled(..) | Self::Closed | Self::Quarantined => None,
+            Self::Handled(..) | Self::Closed | Self::Quarantined | Self::Held => None,
             Self::Failed(error)
             | Self::StoreFailed(error)
             | Self::Unavailable(error)
@@ -91,6 +96,7 @@ pub(super) struct Executor {
     timeout: Duration,
     attempts_max: Option<u32>,
     crashes: CrashCounter,
+    pub(super) holds: Holds,
     /// The messages whose last handler lost its connection while the store responded.
     disconnected: Mutex<BTreeSet<Position>>,
 }
@@ -105,6 +111,7 @@ impl Executor {
             timeout: parts.settings.handler_timeout,
             attempts_max: parts.settings.attempts_max,
             crashes: CrashCounter::of(parts),
+            holds: Holds::of(parts),
             disconnected: Mutex::default(),
         }
     }
@@ -112,8 +119,40 @@ impl Executor {
     /// Handles a message.
     pub(super) async fn work(self: Arc<Self>, work: Work) -> Ended {
         let started_at = Instant::now();
-        let end = self.handle(&work).await;
+        let end = match self.holds.must_wait(&work).await {
+            Ok(false) => self.handle(&work).await,
+            Ok(true) => self.hold(&work).await,
+            Err(error) => End::StoreFailed(error.to_string()),
+        };
         Ended { work, started_at, end }
+    }
+
+    async fn hold(&self, work: &Work) -> End {
+        if matches!(work.position, Position::Quarantine(_)) {
+            return End::Held;
+        }
+
+        let mut entry = QuarantineEntry {
+            consumer: self.name.clone(),
+            message: work.message.as_ref().clone(),
+            reason: QuarantineReason::Attempts,
+            error: "it waits behind a quarantined message of its key".to_owned(),
+            attempts: 0,
+        };
+        match self.store_entry(work, &mut entry, true).await {
+            Ok(()) => End::Held,
+            Err(error) => End::StoreFailed(error.to_string()),
+        }
+    }
+
+    async fn store_entry(
+        &self,
+        work: &Work,
+        entry: &mut QuarantineEntry,
+        is_held: bool,
+    ) -> Result<()> {
+        self.quarantine_what_fits(work.position, entry).await?;
+        self.holds.add(work, entry, is_held).await
     }
 
     /// Counts an [`End::Unpublished`] as a failed attempt.
@@ -242,10 +281,16 @@ impl Executor {
 
     async fn failed(&self, work: &Work, error: String) -> End {
         let attempts = work.failures.saturating_add(1);
-        let requeued = matches!(work.position, Position::Quarantine(_));
-        let limits = [self.attempts_max, self.subscription.attempts_max()];
-        // A requeued message that fails again returns to quarantine, so it blocks no other message.
-        if requeued || limits.into_iter().flatten().any(|max| attempts >= max) {
+        // A message that an operator has requeued gets one attempt.
+        let own_max = match work.position {
+            Position::Broker(_) => None,
+            Position::Quarantine(_) => {
+                Some(if self.holds.was_held(work).await { HELD_ATTEMPTS_MAX } else { 1 })
+            }
+        };
+
+        let limits = [own_max, self.attempts_max, self.subscription.attempts_max()];
+        if limits.into_iter().flatten().any(|max| attempts >= max) {
             return self.send_to_quarantine(work, QuarantineReason::Attempts, error).await;
         }
         let (id, error) = (work.message.id(), clean_error(&error));
@@ -275,7 +320,7 @@ impl Executor {
             error,
             attempts,
         };
-        if let Err(error) = self.quarantine_what_fits(work.position, &mut entry).await {
+        if let Err(error) = self.store_entry(work, &mut entry, false).await {
             return End::StoreFailed(error.to_string());
         }
         tracing::warn!(

@@ -1,6 +1,7 @@
 //! The inbox's admin API: retention and quarantined messages.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -15,6 +16,10 @@ use crate::time::Timestamp;
 pub const INBOX_KEEP_DEFAULT: Duration = Duration::from_secs(7 * 86_400);
 /// The minimum inbox retention.
 pub const INBOX_KEEP_MIN: Duration = Duration::from_secs(60);
+
+/// The reason of an entry that only waits behind a quarantined message of its key. It counts as
+/// requeued, so its consumer handles it once the earlier entries are gone.
+pub const HELD: &str = "held";
 
 /// Manages inbox retention and the messages that consumers have quarantined.
 ///
@@ -84,14 +89,14 @@ pub trait InboxAdmin: fmt::Debug + Send + Sync + 'static {
     /// If the database fails.
     async fn requeue_deliveries(&self, which: &WhichDelivery) -> Result<u64>;
 
-    /// Deletes quarantined messages and returns the count.
+    /// Deletes quarantined messages and returns the count. A [held](HELD) one is deleted only by its id.
     ///
     /// # Errors
     /// If the database fails.
     async fn discard_deliveries(&self, which: &WhichDelivery) -> Result<u64>;
 
     /// Returns up to `rows_max` of a consumer's requeued messages, with bodies, in the order they
-    /// were quarantined.
+    /// were quarantined. It leaves out those behind an entry of their line that is not requeued.
     ///
     /// # Errors
     /// If the database fails.
@@ -106,6 +111,38 @@ pub trait InboxAdmin: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// If the database fails.
     async fn settle_requeued(&self, n: i64) -> Result<()>;
+
+    /// Puts a stored entry into a line, which stands for its key. With `is_held`, it becomes [`HELD`],
+    /// and the result says whether it was found. The default keeps no lines, so keys continue.
+    ///
+    /// # Errors
+    /// If the database fails.
+    async fn put_in_line(&self, entry: &QuarantineEntry, line: i64, is_held: bool) -> Result<bool> {
+        let _ = (entry, line, is_held);
+        Ok(false)
+    }
+
+    /// Returns the oldest entry of the lowest of these lines that has any.
+    ///
+    /// # Errors
+    /// If the database fails.
+    async fn first_in_line(
+        &self,
+        consumer: &ConsumerName,
+        lines: RangeInclusive<i64>,
+    ) -> Result<Option<FirstInLine>> {
+        let _ = (consumer, lines);
+        Ok(None)
+    }
+}
+
+/// The entry that the other messages of its key wait for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FirstInLine {
+    /// Its position in the quarantine.
+    pub n: i64,
+    /// Whether its reason is [`HELD`].
+    pub is_held: bool,
 }
 
 /// A message to quarantine.

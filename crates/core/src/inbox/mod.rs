@@ -34,8 +34,9 @@ mod port;
 mod seen;
 
 pub use admin::{
-    DeliveryQuery, INBOX_KEEP_DEFAULT, INBOX_KEEP_MIN, InboxAdmin, QuarantineEntry,
-    QuarantinedDelivery, Requeued, WhichDelivery, check_inbox_retention, judge_inbox_retention,
+    DeliveryQuery, FirstInLine, HELD, INBOX_KEEP_DEFAULT, INBOX_KEEP_MIN, InboxAdmin,
+    QuarantineEntry, QuarantinedDelivery, Requeued, WhichDelivery, check_inbox_retention,
+    judge_inbox_retention,
 };
 pub use browse::DeliveryPage;
 pub use claim::{CLAIM_ID_BYTES_MAX, Claim, ClaimAdmin, check_claim};

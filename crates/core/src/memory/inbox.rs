@@ -1,5 +1,7 @@
 //! The in-memory inbox: admissions, claims and quarantined messages.
 
+use std::collections::HashSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,8 +15,9 @@ use super::tables::{Admission, Held, QuarantinedRow, Triple};
 use super::transaction::{Memory, MemoryTransaction};
 use crate::error::Result;
 use crate::inbox::{
-    Claim, ClaimAdmin, ConsumerName, DeliveryQuery, InboxAdmin, InboxTransaction, QuarantineEntry,
-    QuarantinedDelivery, Requeued, WhichDelivery, check_claim, check_inbox_retention,
+    Claim, ClaimAdmin, ConsumerName, DeliveryQuery, FirstInLine, HELD, InboxAdmin,
+    InboxTransaction, QuarantineEntry, QuarantinedDelivery, Requeued, WhichDelivery, check_claim,
+    check_inbox_retention,
 };
 use crate::store::{Which, clean_error};
 use crate::time::Timestamp;
@@ -125,7 +128,7 @@ impl QuarantinedRow {
             key: self.message.key().map(str::to_owned),
             headers: self.message.headers().clone(),
             body_bytes: u64::try_from(self.message.body().len()).unwrap_or(u64::MAX),
-            reason: self.reason.as_str().to_owned(),
+            reason: if self.is_held { HELD } else { self.reason.as_str() }.to_owned(),
             error: Some(self.error.clone()),
             attempts: self.attempts,
             quarantined_at: self.at,
@@ -141,9 +144,15 @@ impl QuarantinedRow {
                     self.message.id() == id
                         && source.as_ref().is_none_or(|of| of == self.message.source())
                 }
-                Which::Reason(reason) => self.reason == *reason,
-                Which::All => true,
+                Which::Reason(reason) => !self.is_held && self.reason == *reason,
+                Which::All => !self.is_held,
             }
+    }
+
+    fn is_entry_of(&self, what: &QuarantineEntry) -> bool {
+        self.consumer == what.consumer
+            && self.message.source() == what.message.source()
+            && self.message.id() == what.message.id()
     }
 }
 
@@ -152,12 +161,7 @@ impl MemoryStore {
         let at = self.shared.now();
         let mut state = self.shared.lock();
         state.need_schema("quarantining a message")?;
-        let same = |entry: &QuarantinedRow| {
-            entry.consumer == what.consumer
-                && entry.message.source() == what.message.source()
-                && entry.message.id() == what.message.id()
-        };
-        let n = match state.inbox.quarantined.iter().find(|(_, entry)| same(entry)) {
+        let n = match state.inbox.quarantined.iter().find(|(_, entry)| entry.is_entry_of(what)) {
             Some((_, entry)) if !may_replace && entry.message != what.message => return Ok(false),
             Some((n, _)) => *n,
             None => {
@@ -173,6 +177,8 @@ impl MemoryStore {
             attempts: what.attempts,
             at,
             requeued_at: None,
+            line: state.inbox.quarantined.get(&n).and_then(|earlier| earlier.line),
+            is_held: false,
         };
         state.inbox.quarantined.insert(n, entry);
         Ok(true)
@@ -261,14 +267,50 @@ impl InboxAdmin for MemoryStore {
         let state = self.shared.lock();
         state.need_schema("reading requeued messages")?;
         let rows_max = usize::try_from(rows_max).unwrap_or(usize::MAX);
-        Ok(state
-            .inbox
-            .quarantined
-            .iter()
-            .filter(|(_, entry)| entry.requeued_at.is_some() && entry.consumer == *consumer)
-            .take(rows_max)
-            .map(|(n, entry)| Requeued { n: *n, message: entry.message.clone() })
-            .collect())
+
+        let mut blocked_lines = HashSet::new();
+        let mut requeued = Vec::new();
+        for (n, entry) in
+            state.inbox.quarantined.iter().filter(|(_, one)| one.consumer == *consumer)
+        {
+            let is_blocked = entry.line.is_some_and(|line| blocked_lines.contains(&line));
+            if entry.requeued_at.is_none() {
+                blocked_lines.extend(entry.line);
+            } else if !is_blocked && requeued.len() < rows_max {
+                requeued.push(Requeued { n: *n, message: entry.message.clone() });
+            }
+        }
+        Ok(requeued)
+    }
+
+    async fn put_in_line(&self, what: &QuarantineEntry, line: i64, is_held: bool) -> Result<bool> {
+        let now = self.shared.now();
+        let mut state = self.shared.lock();
+        state.need_schema("holding a quarantined message's key")?;
+
+        let found = state.inbox.quarantined.values_mut().find(|entry| entry.is_entry_of(what));
+        let Some(entry) = found else { return Ok(false) };
+        entry.line = Some(line);
+        if is_held {
+            entry.is_held = true;
+            entry.requeued_at = Some(now);
+        }
+        Ok(true)
+    }
+
+    async fn first_in_line(
+        &self,
+        consumer: &ConsumerName,
+        lines: RangeInclusive<i64>,
+    ) -> Result<Option<FirstInLine>> {
+        let state = self.shared.lock();
+        state.need_schema("looking for a quarantined message of a key")?;
+
+        let in_lines = state.inbox.quarantined.iter().filter(|(_, entry)| {
+            entry.consumer == *consumer && entry.line.is_some_and(|line| lines.contains(&line))
+        });
+        let first = in_lines.min_by_key(|(_, entry)| entry.line);
+        Ok(first.map(|(n, entry)| FirstInLine { n: *n, is_held: entry.is_held }))
     }
 
     async fn settle_requeued(&self, n: i64) -> Result<()> {

@@ -66,6 +66,8 @@ pub(super) struct QuarantinedRow {
     pub(super) attempts: u32,
     pub(super) at: Timestamp,
     pub(super) requeued_at: Option<Timestamp>,
+    pub(super) line: Option<i64>,
+    pub(super) is_held: bool,
 }
 
 /// Retained messages and the retention setting.

@@ -300,7 +300,8 @@ impl Host {
         };
         let subscription = intake.subscription;
         let consumer = Consumer::new(&intake.name, subscription, inbox, Arc::new(step), settings)?;
-        self.intakes.push(consumer);
+        // A delivery is quarantined here only if it can never become an event.
+        self.intakes.push(consumer.continue_after_quarantine());
         Ok(())
     }
 

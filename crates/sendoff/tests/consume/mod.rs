@@ -115,7 +115,7 @@ async fn round<S: Store>(store: Arc<S>, steps: Arc<dyn Step>) -> [ConsumerCounte
                 }
             }
         };
-        *slot = consumer.unwrap().run(settled).await.unwrap();
+        *slot = consumer.unwrap().continue_after_quarantine().run(settled).await.unwrap();
     }
     counters
 }

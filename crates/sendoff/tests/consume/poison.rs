@@ -58,7 +58,7 @@ async fn child_process() {
         }
     };
     let consumer = Consumer::new(&billing(), subscription, store, steps, settings).unwrap();
-    consumer.run(settled).await.unwrap();
+    consumer.continue_after_quarantine().run(settled).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

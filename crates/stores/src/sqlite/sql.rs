@@ -168,6 +168,8 @@ pub(super) const MIGRATIONS: [&str; 13] = [
     concat!(
         include_str!("migrations/0013_identity.sql"),
         "\n",
+        include_str!("migrations/0013_quarantine.sql"),
+        "\n",
         include_str!("migrations/0013_inbox.sql")
     ),
 ];
@@ -194,7 +196,7 @@ pub(super) const OBJECTS: &str =
     r"SELECT name FROM sqlite_schema WHERE name LIKE 'sendoff\_%' ESCAPE '\'";
 
 /// The objects that the migrations create, in display order.
-pub(super) const OBJECTS_NEEDED: [&str; 80] = [
+pub(super) const OBJECTS_NEEDED: [&str; 81] = [
     "sendoff_schema_version",
     "sendoff_outbox",
     "sendoff_outbox_ready",
@@ -275,6 +277,7 @@ pub(super) const OBJECTS_NEEDED: [&str; 80] = [
     "sendoff_outbox_limit",
     "sendoff_outbox_limit_changed_at",
     "sendoff_outbox_identity",
+    "sendoff_inbox_quarantine_line",
 ];
 
 // Fetches.

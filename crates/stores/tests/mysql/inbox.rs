@@ -22,6 +22,13 @@ async fn a_checkpoint_is_kept_until_it_expires() -> sendoff_core::Result<()> {
     .await
 }
 
+#[tokio::test]
+async fn a_held_entry_waits_for_the_first_of_its_line() -> sendoff_core::Result<()> {
+    sendoff_conformance::inbox::lines::a_held_entry_waits_for_the_first_of_its_line::<WithMySqlAsync>(
+    )
+    .await
+}
+
 /// The cases that depend on the caller's driver.
 mod with_sqlx {
     use sendoff_conformance::inbox::{admit, concurrency};

@@ -318,6 +318,10 @@ impl Subscription for SqsSubscription {
         false
     }
 
+    fn orders_keys_itself(&self) -> bool {
+        self.address.is_fifo()
+    }
+
     async fn backlog(&self) -> Result<BrokerBacklog> {
         let visible = QueueAttributeName::ApproximateNumberOfMessages;
         let hidden = QueueAttributeName::ApproximateNumberOfMessagesNotVisible;

@@ -114,10 +114,10 @@ async fn error_redelivers_not_before_its_delay() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn permanent_terminates() {
     let fixture = Fixture::new().await;
-    fixture.publish(&[message(1, "a"), message(2, "a")]).await;
+    fixture.publish(&[message(1, "a"), message(2, "b")]).await;
     let log = Log::failing("1", u32::MAX, true);
     let worker = fixture.consume("billing", quick(), &log);
-    assert_eq!(log.until(1).await, ["2"], "it holds nobody");
+    assert_eq!(log.until(1).await, ["2"], "it holds no other key");
     let subscription = fixture.subscription("billing", quick_options());
     eventually("both are settled with the broker", || async {
         subscription.outstanding().await.unwrap().messages == 0
@@ -141,7 +141,7 @@ async fn max_deliver_bounds() {
     let log = Log::failing("1", u32::MAX, false);
     let settings = ConsumerSettings { attempts_max: Some(3), ..quick() };
     let worker = fixture.consume("billing", settings, &log);
-    assert_eq!(log.until(1).await, ["2"]);
+    fixture.until_entries(2).await;
     assert_eq!(log.attempts("1").len(), 3);
     let query = DeliveryQuery { rows_max: 10, ..DeliveryQuery::default() };
     let quarantined = fixture.store.quarantined_deliveries(&query).await.unwrap();

@@ -98,7 +98,7 @@ async fn a_paused_durable_is_a_stall() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_at_max_deliver_is_quarantined_and_its_key_continues() {
+async fn a_message_at_max_deliver_is_quarantined_and_holds_its_key() {
     let fixture = Fixture { server: Server::current(&[]), store: MemoryStore::new() };
     fixture.server.create_suite(json!({})).await;
     create_durable(&fixture.server, "billing", json!({ "max_deliver": 3 })).await;
@@ -106,7 +106,7 @@ async fn a_message_at_max_deliver_is_quarantined_and_its_key_continues() {
 
     let log = Log::failing("1", u32::MAX, false);
     let worker = fixture.consume("billing", ConsumerSettings { lease: TIMEOUT, ..quick() }, &log);
-    assert_eq!(log.until(1).await, ["2"]);
-    assert_eq!(log.attempts("1").len(), 3);
+    fixture.until_entries(2).await;
+    assert_eq!((log.attempts("1").len(), log.attempts("2").len()), (3, 0));
     assert_eq!(worker.stop().await.quarantined, 1);
 }

@@ -19,7 +19,7 @@ use sendoff_core::consumer::{
     ConsumerCounters, ConsumerReadiness, ConsumerSettings, Handled, HandlerError, Handling, Step,
     StepError,
 };
-use sendoff_core::inbox::{ConsumerName, Inbox};
+use sendoff_core::inbox::{ConsumerName, DeliveryQuery, Inbox, InboxAdmin};
 use sendoff_core::memory::{MemoryStore, MemoryTransaction};
 use sendoff_core::relay::Backoff;
 use sendoff_core::{Consumer, Message, Publisher, Result};
@@ -64,6 +64,15 @@ impl Fixture {
 
     fn subscription(&self, consumer: &str, options: SubscriptionOptions) -> NatsSubscription {
         NatsSubscription::new(&self.server.url("SUITE"), &name(consumer), options).unwrap()
+    }
+
+    /// Waits until the quarantine has this many entries, held ones included.
+    async fn until_entries(&self, count: usize) {
+        let query = DeliveryQuery { rows_max: 10, ..DeliveryQuery::default() };
+        eventually("so many are in the quarantine", || async {
+            self.store.quarantined_deliveries(&query).await.unwrap().len() == count
+        })
+        .await;
     }
 
     /// Starts a consumer.

@@ -188,10 +188,15 @@ async fn a_requeued_message_is_handled_before_the_next_of_its_key() {
     fixture.publish(&[message(1, "a"), message(2, "a")]).await;
     let log = Log::failing("1", 1, true);
     let worker = fixture.consume("billing", quick(), &log);
-    assert_eq!(log.until(1).await, ["2"]);
+    eventually("the second is held", || async {
+        let query = DeliveryQuery { rows_max: 10, ..DeliveryQuery::default() };
+        let entries = fixture.store.quarantined_deliveries(&query).await.unwrap();
+        entries.iter().any(|entry| entry.reason == "held")
+    })
+    .await;
     let all = WhichDelivery { consumer: None, which: Which::All };
     assert_eq!(fixture.store.requeue_deliveries(&all).await.unwrap(), 1);
-    assert_eq!(log.until(2).await, ["2", "1"]);
+    assert_eq!(log.until(2).await, ["1", "2"]);
     let query = DeliveryQuery { rows_max: 10, ..DeliveryQuery::default() };
     eventually("it is gone from the quarantine", || async {
         fixture.store.quarantined_deliveries(&query).await.unwrap().is_empty()

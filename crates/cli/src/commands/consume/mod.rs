@@ -42,8 +42,11 @@ pub(crate) async fn run(configuration: &Configuration, format: Format) -> Comman
     let (from, to) = (subscription.address().to_owned(), webhook.address());
     let step = Arc::new(Post(Arc::clone(&webhook)));
     // No message can crash this process, so a restart must not count against one.
-    let consumer = Consumer::new(&name, subscription, store.inbox()?, step, settings)?
+    let mut consumer = Consumer::new(&name, subscription, store.inbox()?, step, settings)?
         .without_crash_counting();
+    if !holds_keys(&configuration.options()) {
+        consumer = consumer.continue_after_quarantine();
+    }
 
     let stop = Stop::listen()?;
     let server = match configuration.text(&settings::CONSUME_LISTEN) {
@@ -110,6 +113,11 @@ fn webhook(configuration: &Configuration, in_flight_max: usize) -> Result<Arc<dy
     }
     let options = configuration.options().set("webhook.in_flight", &in_flight_max.to_string());
     target_drivers().open(url, &options)
+}
+
+fn holds_keys(options: &Options) -> bool {
+    options.text(&settings::CONSUME_ORDER) == Some("key")
+        && options.text(&settings::CONSUME_CONTINUE_AFTER_QUARANTINE) != Some("true")
 }
 
 fn consumer_settings(configuration: &Configuration, is_ordered: bool) -> Result<ConsumerSettings> {

@@ -111,16 +111,17 @@ impl Fixture {
             ("c1", 0) => (false, 422),
             _ => (true, 204),
         });
-        until("the others are applied", || app.effects().len() == 11);
-        let listed = self.folder.run(&["quarantine", "list", "--inbox", "--json"]).ok();
-        assert!(listed.out.contains("422"), "{listed:?}");
+        let listed = || self.folder.run(&["quarantine", "list", "--inbox", "--json"]).ok().out;
+        until("the other keys are applied", || app.effects().len() == 9);
+        until("the rest of the key is held", || listed().matches(r#""held""#).count() == 2);
+        assert!(listed().contains("422"), "{}", listed());
         self.folder.run(&["quarantine", "requeue", "--inbox", "--all"]).ok();
         until("the requeued message is applied", || app.effects().len() == 12);
         let summary = stop(consumer);
         assert!(summary["handled"] == 12 && summary["quarantined"] == 1, "{summary}");
         let mut effects = app.effects();
         effects.sort_by_key(|body| body.chars().next());
-        assert_eq!(effects.join(" "), "a0 a1 a2 a3 b0 b1 b2 b3 c0 c2 c3 c1");
+        assert_eq!(effects.join(" "), "a0 a1 a2 a3 b0 b1 b2 b3 c0 c1 c2 c3");
 
         self.a_worker_continues();
     }
@@ -309,7 +310,8 @@ fn a_stop_finishes_the_running_request_and_a_ready_standby_takes_over() {
 
 #[test]
 fn a_message_that_gets_no_response_is_quarantined_and_named_without_other_traffic() {
-    let (_nats, fixture) = Fixture::on_nats();
+    let (_nats, mut fixture) = Fixture::on_nats();
+    fixture.variables.push(("SENDOFF_CONSUME_CONTINUE_AFTER_QUARANTINE", "true".to_owned()));
     fixture.publish(&["a"], 2);
     let app = App::start(&fixture.folder, fixture.port, |body, _| match body {
         // The server drops the connection of a handler that panics.

@@ -243,7 +243,8 @@ fn a_retry_decodes_with_the_corrected_url_and_never_drops_the_record() {
 
 #[test]
 fn a_duplicate_at_another_position_is_one_entry_of_the_quarantine() {
-    let (redis, fixture) = Fixture::on_redis("&id_header=event&key_header=event");
+    let (redis, mut fixture) = Fixture::on_redis("&id_header=event&key_header=event");
+    fixture.variables.push(("SENDOFF_CONSUME_CONTINUE_AFTER_QUARANTINE", "true".to_owned()));
     let _app = App::start(&fixture.folder, fixture.port, |_, _| (false, 422));
     for body in ["x", "x", "y", "y"] {
         produce(&["redis_fields", &redis.url(), "body", body, "event", "e-1"]);

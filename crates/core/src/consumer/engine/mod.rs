@@ -236,6 +236,7 @@ impl Engine {
         if is_active && !self.is_active {
             self.recovering = self.ordered();
             self.parts.progress.ready.set(true);
+            self.executor.holds.forget();
             self.wait_for_sink();
         }
         self.is_active = is_active;
@@ -271,7 +272,7 @@ impl Engine {
             return;
         }
 
-        let ordered = self.ordered();
+        let ordered = self.ordered() || self.executor.holds.is_enabled;
         for (consumer, message) in poll.messages {
             self.queues.requeue(consumer, message, ordered);
         }

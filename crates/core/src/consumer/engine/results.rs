@@ -90,6 +90,11 @@ impl Engine {
                 }
             }
             End::Quarantined => self.terminate(position).await,
+            End::Held => match position {
+                Position::Broker(_) => self.acknowledge(position).await,
+                // A later poll returns it, once it is no longer blocked.
+                Position::Quarantine(_) => drop(self.queues.settle(position)),
+            },
             // It was rescued.
             End::Failed(_) | End::Delayed(..) if !self.queues.contains(position) => {}
             End::Delayed(_, wait) => self.delay(position, wait).await,
@@ -99,7 +104,7 @@ impl Engine {
                 self.counters.retried += 1;
                 let failures = self.queues.failures(position).saturating_add(1);
                 let wait = self.parts.settings.backoff.wait_with_jitter(failures);
-                self.return_message(position, true, wait).await;
+                self.retry(position, wait).await;
             }
             End::StoreFailed(error) | End::Unavailable(error) => {
                 self.store_failed(position, was_retry, &error);
@@ -120,6 +125,17 @@ impl Engine {
         self.counters.quarantined += 1;
         if let Some(receipt) = self.queues.settle(position) {
             self.responder.terminate(&receipt).await;
+        }
+    }
+
+    async fn retry(&mut self, position: Position, wait: Duration) {
+        match position {
+            Position::Broker(_) => self.return_message(position, true, wait).await,
+            Position::Quarantine(_) => {
+                self.queues.count_failure(position);
+                self.retries.receiver.delay(position, wait);
+                self.queues.put_back(position);
+            }
         }
     }
 

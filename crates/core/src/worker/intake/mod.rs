@@ -132,6 +132,8 @@ async fn consume(
         clock: setup.clock.clone(),
         progress: intake.progress.clone(),
         counts_crashes: false,
+        // The deliveries keep key order, and a record that cannot become one has no handler to wait for.
+        holds_keys: false,
     };
     Consumer { parts }.run(stop).await.map(drop)
 }

@@ -1,6 +1,7 @@
 //! Requeues and discards messages that consumers have quarantined.
 
 use maud::{Markup, html};
+use sendoff_core::inbox::HELD;
 use sendoff_core::text::grouped;
 
 use super::view::{Proposal, Report, Row};
@@ -56,7 +57,11 @@ pub(in crate::console) fn effect(resolution: Resolution) -> &'static str {
 fn refusal(resolution: Resolution, message: &InboxMessage, picks: &[InboxPick]) -> Option<Markup> {
     let was_quarantined = picks.iter().any(|pick| pick.position == message.n && !pick.is_requeued);
 
+    // A held message has not failed, so it is discarded only if it was ticked.
+    let is_spared = resolution == Resolution::Requeue || picks.is_empty();
+
     match resolution {
+        _ if message.reason == HELD && is_spared => Some(badge("", "Waits for its key")),
         Resolution::Requeue if message.requeued => Some(badge("", "Already requeued")),
         Resolution::Discard if message.requeued && was_quarantined => {
             Some(badge("", "Requeued meanwhile"))

@@ -33,7 +33,11 @@ pub(in crate::mysql) const MIGRATIONS: &[&str] = &[
         "\n",
         include_str!("../migrations/0012_batches.sql")
     ),
-    include_str!("../migrations/0013_identity.sql"),
+    concat!(
+        include_str!("../migrations/0013_identity.sql"),
+        "\n",
+        include_str!("../migrations/0013_quarantine.sql")
+    ),
 ];
 
 pub(in crate::mysql) const VERSION_TABLE: &str =

@@ -1,12 +1,13 @@
 //! The inbox admin API: retention and quarantine.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use sendoff_core::inbox::{
-    ConsumerName, DeliveryQuery, InboxAdmin, QuarantineEntry, QuarantinedDelivery, Requeued,
-    WhichDelivery, check_inbox_retention,
+    ConsumerName, DeliveryQuery, FirstInLine, InboxAdmin, QuarantineEntry, QuarantinedDelivery,
+    Requeued, WhichDelivery, check_inbox_retention,
 };
 use sendoff_core::message::{Headers, StoredMessage};
 use sendoff_core::store::{Which, clean_error};
@@ -115,6 +116,27 @@ impl InboxAdmin for PostgresStore {
 
     async fn settle_requeued(&self, n: i64) -> Result<()> {
         self.changed("settling a requeued delivery", sql::INBOX_SETTLE, &[&n]).await.map(drop)
+    }
+
+    async fn put_in_line(&self, entry: &QuarantineEntry, line: i64, is_held: bool) -> Result<bool> {
+        let message = &entry.message;
+        let params: [&(dyn ToSql + Sync); 5] =
+            [&entry.consumer.as_str(), &message.source(), &message.id(), &line, &is_held];
+
+        let operation = "holding a quarantined message's key";
+        Ok(self.changed(operation, sql::INBOX_PUT_IN_LINE, &params).await? > 0)
+    }
+
+    async fn first_in_line(
+        &self,
+        consumer: &ConsumerName,
+        lines: RangeInclusive<i64>,
+    ) -> Result<Option<FirstInLine>> {
+        let params: [&(dyn ToSql + Sync); 3] = [&consumer.as_str(), lines.start(), lines.end()];
+
+        let operation = "looking for a quarantined message of a key";
+        let rows = self.read(operation, sql::INBOX_FIRST_IN_LINE, &params).await?;
+        Ok(rows.first().map(|row| FirstInLine { n: row.get(0), is_held: row.get(1) }))
     }
 }
 

@@ -101,14 +101,28 @@ pub(in crate::postgres) const INBOX_REQUEUE: &str = "UPDATE sendoff.inbox_quaran
         AND ($1::text IS NULL OR q.consumer = $1) AND ($2::text IS NULL OR q.id = $2) \
         AND ($3::text IS NULL OR q.source = $3) AND ($4::text IS NULL OR q.reason = $4)";
 
-/// Takes the same filters as `INBOX_REQUEUE`.
+/// Takes the same filters as `INBOX_REQUEUE`. A held entry matches only by its id.
 pub(in crate::postgres) const INBOX_DISCARD: &str = "DELETE FROM sendoff.inbox_quarantine q \
-      WHERE ($1::text IS NULL OR q.consumer = $1) AND ($2::text IS NULL OR q.id = $2) \
+      WHERE ($1::text IS NULL OR q.consumer = $1) AND (q.id = $2::text OR ($2 IS NULL AND q.reason <> 'held')) \
         AND ($3::text IS NULL OR q.source = $3) AND ($4::text IS NULL OR q.reason = $4)";
 
 pub(in crate::postgres) const INBOX_REQUEUED: &str = "SELECT q.n, q.source, q.id, q.topic, q.key, q.headers, q.body \
       FROM sendoff.inbox_quarantine q \
-     WHERE q.consumer = $1::text AND q.requeued_at IS NOT NULL ORDER BY q.n LIMIT $2::bigint";
+     WHERE q.consumer = $1::text AND q.requeued_at IS NOT NULL \
+       AND (SELECT true FROM sendoff.inbox_quarantine b \
+             WHERE b.consumer = q.consumer AND b.line = q.line AND b.n < q.n AND b.requeued_at IS NULL \
+             ORDER BY b.n LIMIT 1) IS NULL \
+     ORDER BY q.n LIMIT $2::bigint";
+
+/// Puts the entry of consumer $1, source $2 and id $3 into line $4. With $5, it only waits there.
+pub(in crate::postgres) const INBOX_PUT_IN_LINE: &str = "UPDATE sendoff.inbox_quarantine q \
+        SET line = $4::bigint, reason = CASE WHEN $5::boolean THEN 'held' ELSE q.reason END, \
+            requeued_at = CASE WHEN $5 THEN clock_timestamp() ELSE q.requeued_at END \
+      WHERE q.consumer = $1::text AND q.source = $2::text AND q.id = $3::text";
+
+/// The first entry of consumer $1 in the lines from $2 to $3.
+pub(in crate::postgres) const INBOX_FIRST_IN_LINE: &str = "SELECT q.n, q.reason = 'held' FROM sendoff.inbox_quarantine q \
+      WHERE q.consumer = $1::text AND q.line >= $2::bigint AND q.line <= $3::bigint ORDER BY q.line, q.n LIMIT 1";
 
 pub(in crate::postgres) const INBOX_SETTLE: &str =
     "DELETE FROM sendoff.inbox_quarantine WHERE n = $1::bigint AND requeued_at IS NOT NULL";

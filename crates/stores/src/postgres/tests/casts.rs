@@ -32,6 +32,8 @@ fn every_parameter_has_a_cast() {
         ("load_checkpoint", sql::LOAD_CHECKPOINT),
         ("save_checkpoint", sql::SAVE_CHECKPOINT),
         ("inbox_discard", sql::INBOX_DISCARD),
+        ("inbox_first_in_line", sql::INBOX_FIRST_IN_LINE),
+        ("inbox_put_in_line", sql::INBOX_PUT_IN_LINE),
         ("inbox_quarantined", sql::INBOX_QUARANTINED),
         ("inbox_requeue", sql::INBOX_REQUEUE),
         ("inbox_requeued", sql::INBOX_REQUEUED),

@@ -1,10 +1,11 @@
 //! The inbox's retention and quarantine.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use sendoff_core::inbox::{
-    ConsumerName, DeliveryQuery, QuarantineEntry, QuarantinedDelivery, Requeued, WhichDelivery,
-    check_inbox_retention,
+    ConsumerName, DeliveryQuery, FirstInLine, HELD, QuarantineEntry, QuarantinedDelivery, Requeued,
+    WhichDelivery, check_inbox_retention,
 };
 use sendoff_core::message::{Headers, StoredMessage};
 use sendoff_core::store::{Which, clean_error};
@@ -192,7 +193,10 @@ async fn delete_markers(tables: &impl InboxTables, which: &WhichDelivery) -> Res
 }
 
 pub(crate) async fn discard(tables: &impl InboxTables, which: &WhichDelivery) -> Result<u64> {
-    let sql = format!("DELETE FROM sendoff_inbox_quarantine WHERE {SELECTED}");
+    let is_named = matches!(which.which, Which::Id { .. });
+    let not_held = if is_named { String::new() } else { format!(" AND reason <> '{HELD}'") };
+
+    let sql = format!("DELETE FROM sendoff_inbox_quarantine WHERE {SELECTED}{not_held}");
     tables.write_inbox("discarding deliveries", vec![Statement::new(sql, selection(which))]).await
 }
 
@@ -201,8 +205,12 @@ pub(crate) async fn requeued(
     consumer: &ConsumerName,
     rows_max: u32,
 ) -> Result<Vec<Requeued>> {
-    let sql = "SELECT n, source, id, topic, `key`, headers, body FROM sendoff_inbox_quarantine
-                WHERE consumer = ? AND requeued_at IS NOT NULL ORDER BY n LIMIT ?";
+    let sql = "SELECT n, source, id, topic, `key`, headers, body FROM sendoff_inbox_quarantine q
+                WHERE consumer = ? AND requeued_at IS NOT NULL
+                  AND (SELECT 1 FROM sendoff_inbox_quarantine b
+                        WHERE b.consumer = q.consumer AND b.line = q.line AND b.n < q.n AND b.requeued_at IS NULL
+                        LIMIT 1) IS NULL
+                ORDER BY n LIMIT ?";
     let values = [Value::text(consumer.as_str()), Value::Integer(rows_max.into())];
     let rows = tables.read_inbox("reading requeued deliveries", Statement::new(sql, values));
 
@@ -221,6 +229,45 @@ pub(crate) async fn settle(tables: &impl InboxTables, n: i64) -> Result<()> {
     let sql = "DELETE FROM sendoff_inbox_quarantine WHERE n = ? AND requeued_at IS NOT NULL";
     let settle = Statement::new(sql, [Value::Integer(n)]);
     tables.write_inbox("settling a requeued delivery", vec![settle]).await.map(drop)
+}
+
+pub(crate) async fn put_in_line<T: InboxTables>(
+    tables: &T,
+    what: &QuarantineEntry,
+    line: i64,
+    is_held: bool,
+) -> Result<bool> {
+    let now = T::DIALECT.now;
+    let held =
+        if is_held { format!(", reason = '{HELD}', requeued_at = {now}") } else { String::new() };
+    let sql = format!(
+        "UPDATE sendoff_inbox_quarantine SET line = ?{held} WHERE consumer = ? AND source = ? AND id = ?"
+    );
+
+    let values = [
+        Value::Integer(line),
+        Value::text(what.consumer.as_str()),
+        Value::text(what.message.source()),
+        Value::text(what.message.id()),
+    ];
+    let update = Statement::new(sql, values);
+    Ok(tables.write_inbox("holding a quarantined message's key", vec![update]).await? > 0)
+}
+
+pub(crate) async fn first_in_line(
+    tables: &impl InboxTables,
+    consumer: &ConsumerName,
+    lines: RangeInclusive<i64>,
+) -> Result<Option<FirstInLine>> {
+    let sql = "SELECT n, reason FROM sendoff_inbox_quarantine
+                WHERE consumer = ? AND line >= ? AND line <= ? ORDER BY line, n LIMIT 1";
+    let (lowest, highest) = lines.into_inner();
+    let values = [Value::text(consumer.as_str()), Value::Integer(lowest), Value::Integer(highest)];
+
+    let query = Statement::new(sql, values);
+    let mut rows = tables.read_inbox("looking for a quarantined message of a key", query).await?;
+    let Some(mut row) = rows.pop() else { return Ok(None) };
+    Ok(Some(FirstInLine { n: row.integer()?, is_held: text(&mut row) == HELD }))
 }
 
 fn selection(which: &WhichDelivery) -> [Value; 4] {
@@ -276,12 +323,13 @@ fn requeued_message(mut row: Fields) -> Result<Message> {
 macro_rules! impl_inbox_admin {
     ($store:ty) => {
         const _: () = {
+            use std::ops::RangeInclusive;
             use std::time::Duration;
 
             use sendoff_core::Result;
             use sendoff_core::inbox::{
-                ConsumerName, DeliveryQuery, InboxAdmin, QuarantineEntry, QuarantinedDelivery,
-                Requeued, WhichDelivery,
+                ConsumerName, DeliveryQuery, FirstInLine, InboxAdmin, QuarantineEntry,
+                QuarantinedDelivery, Requeued, WhichDelivery,
             };
             use $crate::sql::inbox::admin;
 
@@ -336,6 +384,23 @@ macro_rules! impl_inbox_admin {
 
                 async fn settle_requeued(&self, n: i64) -> Result<()> {
                     admin::settle(self, n).await
+                }
+
+                async fn put_in_line(
+                    &self,
+                    what: &QuarantineEntry,
+                    line: i64,
+                    is_held: bool,
+                ) -> Result<bool> {
+                    admin::put_in_line(self, what, line, is_held).await
+                }
+
+                async fn first_in_line(
+                    &self,
+                    consumer: &ConsumerName,
+                    lines: RangeInclusive<i64>,
+                ) -> Result<Option<FirstInLine>> {
+                    admin::first_in_line(self, consumer, lines).await
                 }
             }
         };

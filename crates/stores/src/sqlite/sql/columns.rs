@@ -1,7 +1,7 @@
 //! Columns that schema versions add to existing tables.
 
 /// The version, an existence check and the `ALTER TABLE`. They run before that version's migration.
-pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 29] = [
+pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 30] = [
     (
         3,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox') WHERE name = 'holds')",
@@ -147,5 +147,10 @@ pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 29] = [
         12,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_outcome') WHERE name = 'started_at')",
         "ALTER TABLE sendoff_outbox_outcome ADD COLUMN started_at INTEGER",
+    ),
+    (
+        13,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_inbox_quarantine') WHERE name = 'line')",
+        "ALTER TABLE sendoff_inbox_quarantine ADD COLUMN line INTEGER",
     ),
 ];

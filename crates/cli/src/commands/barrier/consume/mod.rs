@@ -70,7 +70,8 @@ pub(super) async fn run(
         &json!({ "event": "started", "from": from, "consumer": name.as_str() }),
         &format!("consuming acknowledgements from {from}"),
     );
-    let counters = consumer.without_crash_counting().run(stop.asked()).await?;
+    let consumer = consumer.without_crash_counting().continue_after_quarantine();
+    let counters = consumer.run(stop.asked()).await?;
     let transactions = step.batcher.transactions();
     format.announce(
         &json!({

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use maud::{Markup, html};
+use sendoff_core::inbox::HELD;
 
 use super::card::Card;
 use crate::admin::inbox::{InboxQuarantine, InboxQuery};
@@ -74,7 +75,9 @@ fn list(context: &Context, filter: &Filter, page: &InboxQuarantine, pager: &Mark
 
 pub(super) fn state(message: &InboxMessage) -> Markup {
     html! {
-        @if message.requeued { (badge("info", "Requeued")) } @else { (badge("bad", "Quarantined")) }
+        @if message.reason == HELD { (badge("warn", "Waiting")) }
+        @else if message.requeued { (badge("info", "Requeued")) }
+        @else { (badge("bad", "Quarantined")) }
         small { (name(&message.reason)) }
     }
 }
