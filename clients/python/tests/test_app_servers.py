@@ -252,19 +252,26 @@ def test_an_application_in_a_second_interpreter_of_uwsgi_gets_a_warning(site):
 @pytest.mark.parametrize("loading", ["", "--preload"], ids=["plain", "preload"])
 @pytest.mark.parametrize("framework", ["django", "flask", "fastapi"])
 def test_gunicorn_replaces_reloads_and_stops(site, framework, loading):
-    # FastAPI's lifespan runs after the fork.
-    is_in_master = bool(loading) and framework != "fastapi"
     with site.gunicorn(framework, f"--max-requests=12 {loading}"):
         processes = set()
         eventually(lambda: processes.update(site.check_orders()) or len(processes) > 2)
-    assert ["post_worker_init" in warning for warning in site.warnings()] == [True] * is_in_master
+    assert not site.warnings()
 
     with site.gunicorn(framework, loading):
         processes = site.check_orders()
         site.server.send_signal(signal.SIGHUP)
         eventually(lambda: not any(map(command_line, processes)))
         site.check_orders()
-        site.check_stop(1 if is_in_master else 2)
+        site.check_stop(2)
+
+
+def test_one_of_gunicorns_preloaded_processes_runs_a_worker_that_listens(site, monkeypatch):
+    monkeypatch.setenv("SENDOFF_RELAY_LISTEN", f"127.0.0.1:{free_port()}")
+    with site.gunicorn("django", "--preload"):
+        site.check_orders()
+        site.replace_all()
+        site.check_orders()
+        site.check_stop(1)
 
 
 @with_sqlalchemy_2

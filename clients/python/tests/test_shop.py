@@ -134,9 +134,9 @@ if drivers.FULL:
         shop = Shop(new_store("postgres"))
         with shop.gunicorn("--workers=2", *["--preload"] * preload) as server:
             shop.order()
-            eventually(lambda: len(relays(server.pid)) == (1 if preload else 2))
+            eventually(lambda: len(relays(server.pid)) == 2)
             # Killing a relay before it is ready would fail `start`, and so gunicorn's boot.
-            eventually(lambda: len(shop.store.query("SELECT id FROM sendoff.outbox_worker")) == (1 if preload else 2))
+            eventually(lambda: len(shop.store.query("SELECT id FROM sendoff.outbox_worker")) == 2)
             os.kill(relays(server.pid)[0], signal.SIGKILL)
             shop.order()
             server.send_signal(signal.SIGHUP)

@@ -23,6 +23,7 @@ import { makeTick, type Schedule, scheduleFields, type Tick, type TickTimes } fr
 import { explainMissingStore, poolUrl } from "./store.js";
 import { checkCount, counting, givingUp, type Options, registration, type ScheduleOptions, type SubscribeOptions, type Subscriber, subscriber } from "./subscriber.js";
 import { runTasks } from "./tasks.js";
+import { announceToThreads, isRunByParentThread } from "./threads.js";
 import { Turns } from "./turns.js";
 
 export interface WorkerOptions {
@@ -119,6 +120,9 @@ interface Run {
  * With `node:cluster`, start a worker in each process. When the primary disconnects a process, its worker stops, so
  * that the process can exit. A child of `child_process.fork` keeps its worker after a disconnection, even if its parent
  * has ended. To end it then, call `stop` on the event `disconnect`.
+ *
+ * On a thread of `node:worker_threads`, `start` does nothing if the parent had already started the same subscribers.
+ * So a thread pool may import your application's module.
  *
  * ## Timeouts
  *
@@ -254,8 +258,12 @@ export class Worker<D extends Connection = Connection> {
     if (this.#run) throw invalid("the worker has already been started");
     if (this.#subscribers.size === 0) throw invalid("the worker has no subscriber");
 
+    const names = [...this.#subscribers.keys()];
+    if (isRunByParentThread(names)) return this.#log("info", "the worker does not start on this thread, because its parent thread runs it");
+
     const run: Run = { stopping: new AbortController(), progress: new Progress() };
     this.#run = run;
+    announceToThreads(names, run.stopping.signal);
     stopAtDisconnect(() => void this.stop(), run.stopping.signal);
     run.started = this.#begin(run);
     return run.started;

@@ -1,6 +1,7 @@
 """The worker for synchronous connections."""
 
 import inspect
+import logging
 import os
 import queue
 import threading
@@ -15,7 +16,7 @@ from .._errors import InvalidInput, without_locals
 from .._log import log
 from .._message import Message
 from .._once import entering
-from . import exits, forks, pools, servers, wakeup
+from . import exits, forks, pool_processes, pools, servers, wakeup
 from .base import STOP_TIMEOUT, BaseWorker
 from .drain import drain
 from .handling import Resources
@@ -179,25 +180,24 @@ class Worker(BaseWorker):
     """
 
     _stopped: queue.SimpleQueue[None] | None = None
+    # Unlike a bare `start`, a `with` block is never a side effect of importing the application.
+    _is_entered = False
 
     def start(self) -> None:
         """Returns once the subscribers are registered, or after 10 s if the database is unreachable.
 
         In that case it logs a warning, and the worker keeps trying.
 
-        In uWSGI's master it only registers them. The worker then starts in each process that uWSGI forks.
+        In the master of uWSGI without `lazy-apps`, or of gunicorn with `--preload`, it only registers them, and
+        `running` stays false. Each forked process then starts the worker in the background, after your own
+        `post_fork_hook` or `post_worker_init`. If it has `listen` or a `file:` target, only one process runs it.
 
-        That happens without `lazy-apps`, and `running` stays false in the master. Each forked process then starts the
-        worker in the background, after your own `post_fork_hook`. If it has `listen` or a `file:` target, only the
-        first process starts it.
-
-        With `--preload`, gunicorn runs the worker in its master, unless you start it in `post_worker_init` or in
-        FastAPI's lifespan.
+        It does nothing in a process of `multiprocessing.Pool`, `ProcessPoolExecutor` or joblib, or while
+        `multiprocessing` imports the parent's modules in a new process. The processes of uvicorn, Hypercorn and Granian
+        do start the worker. To run one in any other such process, use `run()` or `with worker:`.
 
         `start` warns of these set-ups:
 
-        - gunicorn with `--preload`. Forks inherit what handlers have opened, such as HTTP sessions. Under gevent, they
-          also continue running handlers. Remove `--preload`, or start the worker in `post_worker_init`.
         - uWSGI with `idle` or `cheap`. Nothing is handled while only the master is running. Use `cheaper`, or run the
           worker in a process of its own.
         - uWSGI with `skip-atexit`. Each end of a process counts as a crash of its running handlers. Set
@@ -209,10 +209,14 @@ class Worker(BaseWorker):
         are then delivered again.
         """
         with without_locals():
+            if not self._is_entered and pool_processes.is_pool_process():
+                log.write(logging.INFO, "the worker does not start in a pool's process; to run it there, call run()")
+            elif not self._is_entered and pool_processes.is_repeating_parents_imports():
+                pool_processes.call_if_server(self.start)
             # `run` does not return, so no fork would follow it.
-            if self._stopped is None and servers.must_defer_start():
+            elif self._stopped is None and servers.must_defer_start():
                 self._register_subscribers()
-                servers.defer_start(self, self._start_after_fork)
+                servers.defer_start(self, servers.DeferredStart(self._start_after_fork, self._is_exclusive()))
             else:
                 servers.warn_if_in_uwsgi_master()
                 self._start()
@@ -228,13 +232,12 @@ class Worker(BaseWorker):
                 if thread.name.startswith("sendoff-"):
                     thread.join(_THREAD_END_SECONDS_MAX)
 
-    def _start_after_fork(self) -> None:
-        # Only one process can have a port or a file.
-        listens = self.listen or os.environ.get("SENDOFF_RELAY_LISTEN")
-        writes_file = (self.to or os.environ.get("SENDOFF_TO", "")).startswith("file:")
-        if (listens or writes_file) and not servers.is_first_uwsgi_process():
-            return
+    def _is_exclusive(self) -> bool:
+        """Only one process can have a port or a file."""
+        listens = bool(self.listen or os.environ.get("SENDOFF_RELAY_LISTEN"))
+        return listens or (self.to or os.environ.get("SENDOFF_TO", "")).startswith("file:")
 
+    def _start_after_fork(self) -> None:
         # The application's own hook may have started it.
         if not self.running:
             self._start(keeps_trying=True)
@@ -327,10 +330,12 @@ class Worker(BaseWorker):
         return run(drain(connection, self._drain_setup(connection, is_async=False), advance, attempt, tick))
 
     def __enter__(self) -> Self:
+        self._is_entered = True
         self.start()
         return self
 
     def __exit__(self, *_: object) -> None:
+        self._is_entered = False
         self.stop()
 
     def _resources(self, limits: pools.Limits) -> Resources:

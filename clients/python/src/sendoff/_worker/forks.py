@@ -1,7 +1,7 @@
 """Keeps what a worker has opened out of forked processes.
 
-A server such as gunicorn with --preload forks from a process that normally has no connections. Handlers open some, and
-two processes on one connection read each other's results.
+A program may fork from a process in which it has opened no connections itself. Handlers open some, and two processes
+on one connection read each other's results.
 
 A fork that is made in C skips Python's hooks. So each pool also compares the process id before it gives out a connection.
 """
@@ -80,6 +80,9 @@ def _before() -> None:
 
 
 def _in_child() -> None:
+    if pipes and (gevent := sys.modules.get("gevent.monkey")) and gevent.is_module_patched("threading"):
+        log.warning("under gevent, running handlers continue in a forked process; start the worker after the fork")
+
     # At any later time, the numbers of these descriptors could have been reused.
     while pipes:
         pipes.pop().close()
@@ -118,8 +121,6 @@ def _drop_parents_state() -> None:
 
     if _has_worker:
         _has_worker = False
-        if (gevent := sys.modules.get("gevent.monkey")) and gevent.is_module_patched("threading"):
-            log.warning("under gevent, running handlers continue in a forked process; start the worker after the fork")
         _guard_pools()
         _empty_pools()
 

@@ -1,18 +1,21 @@
 """Adapts a worker's start to the application server that is loading it.
 
-Unless `lazy-apps` is set, uWSGI loads the application in its master. The master forks without Python's hooks, even
-while another thread has the interpreter's lock, and it reloads and exits without exit hooks. So a worker must not run
-there. It starts in each forked process instead.
+uWSGI without `lazy-apps`, and gunicorn with `--preload`, load the application in their master. A worker must not run
+there, because each fork would inherit its handlers' clients and locks. uWSGI's master also forks without Python's hooks,
+and exits without exit hooks. So the worker starts in each forked process instead.
 """
 
 import functools
+import os
 import signal
 import sys
+import tempfile
 import threading
+import time
 from collections.abc import Callable
 from traceback import walk_stack
 from types import ModuleType
-from typing import Any
+from typing import IO, Any, NamedTuple
 
 from .._log import log
 
@@ -22,27 +25,34 @@ Around = Callable[[Hook], None]
 
 # The values that uWSGI reads as false.
 _OFF = (False, b"false", b"off", b"no", b"0")
+_LOCK_POLL_SECONDS = 0.5
 
-_deferred_starts: dict[object, Hook] = {}
+
+class DeferredStart(NamedTuple):
+    start: Hook
+    # Whether only one process can run the worker.
+    is_exclusive: bool
+
+
+_deferred_starts: dict[object, DeferredStart] = {}
 _uwsgi_hooks: dict[str, Around] = {}
 
 
 def must_defer_start() -> bool:
-    return _is_uwsgi_master() and _precedes_hooks()
+    return _is_gunicorn_preloading() or (_is_uwsgi_master() and _precedes_hooks())
 
 
-def defer_start(worker: object, start: Hook) -> None:
-    """Has each of uWSGI's worker processes call `start`, on a thread of its own."""
-    _deferred_starts[worker] = start
-    join_uwsgi_hook("post_fork_hook", _start_after)
+def defer_start(worker: object, deferred: DeferredStart) -> None:
+    """Has each of the server's processes start the worker, after the application's own hook."""
+    _deferred_starts[worker] = deferred
+    if _uwsgi():
+        join_uwsgi_hook("post_fork_hook", _start_in_uwsgi)
+    else:
+        _join_gunicorn_hook()
 
 
 def cancel_start(worker: object) -> None:
     _deferred_starts.pop(worker, None)
-
-
-def is_first_uwsgi_process() -> bool:
-    return bool(_uwsgi().worker_id() == 1)
 
 
 def join_uwsgi_hook(name: str, around: Around) -> None:
@@ -58,12 +68,6 @@ def join_uwsgi_hook(name: str, around: Around) -> None:
 
 def warn_of_unsafe_settings() -> None:
     """The texts name Sendoff, because Python prints no logger's name unless logging is configured."""
-    if _is_gunicorn_preloading():
-        _warn_once(
-            "Sendoff's worker is starting in gunicorn's master, whose forks inherit the clients and locks of handlers; "
-            "remove --preload (preload_app), or call start() in the hook post_worker_init"
-        )
-
     uwsgi = _uwsgi()
     if uwsgi is None:
         return
@@ -94,16 +98,62 @@ class _SharedHooks(ModuleType):
         super().__setattr__(name, value)
 
 
-def _start_after(applications_hook: Hook) -> None:
+def _start_in_uwsgi(applications_hook: Hook) -> None:
     try:
         applications_hook()
     finally:
         # uWSGI also calls the hook in mules and spoolers, which are not numbered as workers.
-        if _deferred_starts and _uwsgi().worker_id():
-            starts = list(_deferred_starts.values())
+        if number := _uwsgi().worker_id():
+            starts = [one.start for one in _deferred_starts.values() if number == 1 or not one.is_exclusive]
             _deferred_starts.clear()
             # Until this hook returns, the process has the master's signal handlers and would miss a request to stop.
-            threading.Thread(target=_start_all, args=[starts], name="sendoff-start", daemon=True).start()
+            _in_background(lambda: _start_all(starts))
+
+
+@functools.cache
+def _join_gunicorn_hook() -> None:
+    """Each process adds to its own `post_worker_init`, because the master replaces its configuration at a reload."""
+    process_class = sys.modules["gunicorn.workers.base"].Worker
+    init_process = process_class.init_process
+    # It stays open for every process that the master forks.
+    lock_file = tempfile.TemporaryFile()  # noqa: SIM115
+
+    @functools.wraps(init_process)
+    def init_with_hook(process: Any) -> None:
+        applications_hook = process.cfg.post_worker_init
+
+        def post_worker_init(process: Any) -> None:
+            applications_hook(process)
+            _start_in_gunicorn(lock_file)
+
+        process.cfg.set("post_worker_init", post_worker_init)
+        init_process(process)
+
+    process_class.init_process = init_with_hook
+
+
+def _start_in_gunicorn(lock_file: IO[bytes]) -> None:
+    _start_all([one.start for one in _deferred_starts.values() if not one.is_exclusive])
+
+    if any(one.is_exclusive for one in _deferred_starts.values()):
+        _in_background(lambda: _start_exclusive(lock_file))
+
+
+def _start_exclusive(lock_file: IO[bytes]) -> None:
+    """gunicorn does not number its processes. So one keeps a lock until it ends, and then another takes over."""
+    while True:
+        try:
+            # Under gevent, waiting for the lock would block the whole process.
+            os.lockf(lock_file.fileno(), os.F_TLOCK, 0)
+            break
+        except BlockingIOError, PermissionError:
+            time.sleep(_LOCK_POLL_SECONDS)
+
+    _start_all([one.start for one in _deferred_starts.values() if one.is_exclusive])
+
+
+def _in_background(work: Hook) -> None:
+    threading.Thread(target=work, name="sendoff-start", daemon=True).start()
 
 
 def _start_all(starts: list[Hook]) -> None:
@@ -111,7 +161,7 @@ def _start_all(starts: list[Hook]) -> None:
         try:
             start()
         except Exception as error:  # noqa: BLE001
-            log.error("Sendoff's worker did not start in this uWSGI process: %s", error)
+            log.error("Sendoff's worker did not start in this process of the server: %s", error)
 
 
 def _uwsgi() -> Any:

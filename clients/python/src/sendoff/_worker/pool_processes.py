@@ -1,0 +1,51 @@
+"""Keeps a worker from starting in a process that imports the application only to do a job for it.
+
+`multiprocessing` starts a process by importing the parent's modules again, which repeats their calls of `start`.
+Such a process may end at any time, and a pool's process cannot have children, so handlers must not run there.
+"""
+
+import functools
+import multiprocessing
+import sys
+import threading
+from collections.abc import Callable
+from multiprocessing.process import BaseProcess
+from traceback import walk_stack
+
+# By module and function.
+_POOL_LOOPS = {
+    ("multiprocessing.pool", "worker"),
+    ("concurrent.futures.process", "_process_worker"),
+    ("joblib.externals.loky.process_executor", "_process_worker"),
+    ("loky.process_executor", "_process_worker"),
+}
+# They start the processes that serve requests with `multiprocessing`.
+_SERVERS = ("uvicorn", "hypercorn", "granian")
+
+
+def is_pool_process() -> bool:
+    # A thread pool has the same loop, but never on the main thread.
+    if threading.current_thread() is not threading.main_thread():
+        return False
+
+    stack = walk_stack(sys._getframe())
+    return any((frame.f_globals.get("__name__"), frame.f_code.co_name) in _POOL_LOOPS for frame, _ in stack)
+
+
+def is_repeating_parents_imports() -> bool:
+    """The new process does not know yet what it will run."""
+    return getattr(multiprocessing.current_process(), "_inheriting", False)
+
+
+def call_if_server(start: Callable[[], None]) -> None:
+    """Calls `start` after the imports, if this turns out to be a server's process."""
+    run = BaseProcess.run
+
+    @functools.wraps(run)
+    def start_and_run(process: BaseProcess) -> None:
+        module = getattr(getattr(process, "_target", None), "__module__", None) or ""
+        if module.partition(".")[0] in _SERVERS:
+            start()
+        run(process)
+
+    BaseProcess.run = start_and_run  # type: ignore[method-assign, assignment]
