@@ -62,6 +62,7 @@ class Worker(BaseWorker):
             turns.take,
             self._session_cleanup(),
             has_connection=self._has_connection,
+            discard_dead_connections=self._discard_dead_connections,
         )
         self._tasks = {kind: Tasks(resources, limits) for kind in (True, False)}
         self._relay = self._new_relay(program, environment, resources, self._tasks)

@@ -13,7 +13,7 @@ from .._log import log
 from .._message import Message
 from .._settings import settings
 from . import binary as _binary
-from . import pools, urls
+from . import lost_connections, pools, urls
 from .drain import Setup, using
 from .drained_store import drained_store
 from .handling import Around, Hooks, Resources
@@ -184,6 +184,9 @@ class BaseWorker:
 
     def _forget_session(self) -> object:
         return pools.forget_session(self._pool)
+
+    def _discard_dead_connections(self) -> object:
+        return lost_connections.discard_dead(pools.owner(self._pool))
 
     def _program(self) -> _binary.Program:
         has_new_options = any(subscriber.has_new_options for subscriber in self._subscribers)

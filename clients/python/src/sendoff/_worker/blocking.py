@@ -360,6 +360,7 @@ class Worker(BaseWorker):
             message_scope=self._message_scope,
             has_connection=self._has_connection,
             may_have_write_lock=self._may_have_write_lock,
+            discard_dead_connections=self._discard_dead_connections,
         )
 
     def _may_have_write_lock(self) -> bool:

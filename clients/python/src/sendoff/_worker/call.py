@@ -15,6 +15,7 @@ from . import read_only
 from .checks import checking
 from .delivery import Delivery
 from .handling import STALE_CONNECTIONS_MAX, Resources
+from .lost_connections import is_connection_loss
 from .nesting import is_inside_transaction
 from .pools import Limits
 from .session import Session
@@ -47,6 +48,11 @@ class Call(Delivery):
         if self._failure != "unavailable" and not self.abandoned and read_only.is_refusal(error):
             with suppress(Exception, CancelledError):
                 await self._discard_read_only(resources)
+        elif self._failure == "failed" and not self.abandoned and is_connection_loss(error):
+            self._failure = "disconnected"
+            # Only the first lost connection uses no attempt, so the retry must not meet the pool's next dead one.
+            with suppress(Exception, CancelledError):
+                await resolve(resources.discard_dead_connections())
         return error
 
     async def _discard_read_only(self, resources: Resources) -> None:

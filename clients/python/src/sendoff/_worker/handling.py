@@ -51,6 +51,8 @@ class Resources:
     has_connection: Callable[[], bool] = lambda: False
     # Whether that connection may hold SQLite's write lock.
     may_have_write_lock: Callable[[], bool] = lambda: False
+    # Its result may be awaitable.
+    discard_dead_connections: Callable[[], object] = lambda: None
 
 
 @dataclass

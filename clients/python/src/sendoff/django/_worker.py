@@ -21,7 +21,7 @@ from django.utils.module_loading import autodiscover_modules
 from .._atomic_blocks import refusing_open_blocks
 from .._errors import InvalidInput, SendoffError
 from .._log import log
-from .._worker import blocking, urls
+from .._worker import blocking, lost_connections, urls
 from .._worker.context import Context
 from .._worker.handling import STALE_CONNECTIONS_MAX, Around, Hooks
 from .._worker.subscriber import Handler, Subscriber
@@ -200,6 +200,10 @@ class Worker(blocking.Worker):
 
     def _clean_up(self) -> None:
         connections.close_all()
+
+    def _discard_dead_connections(self) -> None:
+        for connection in connections.all():
+            lost_connections.discard_dead(getattr(connection, "pool", None))
 
     def _pool_size(self) -> int | None:
         return getattr(getattr(connections[self.using], "pool", None), "max_size", None)
