@@ -2,6 +2,7 @@
 
 import pickle
 import re
+import sys
 import threading
 from ast import literal_eval
 from contextlib import contextmanager, suppress
@@ -12,7 +13,7 @@ import drivers
 import pytest
 from asgiref.sync import async_to_sync, sync_to_async
 from conftest import Store
-from django.db import connections, transaction
+from django.db import IntegrityError, connections, transaction
 from django.tasks import task, task_backends
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskResultMismatch
 from django.tasks.signals import task_finished
@@ -77,6 +78,16 @@ def charge(context, amounts, succeeds_at=1):
     return {"charged": amounts.pop()}
 
 
+@task
+def add_orphan():
+    connections[worker.using].cursor().execute("INSERT INTO lines VALUES (7)")
+
+
+@task
+def leave():
+    sys.exit(3)
+
+
 def tenant_headers(result):
     return {"tenant": f"shop-{result.args[0]}", "sendoff-task": "another"}
 
@@ -107,13 +118,20 @@ def store(new_store, monkeypatch, dialect):
     connections[worker.using].close()
 
 
-def test_tasks_commit_with_their_caller_and_apply_once(store):
-    finished = {}
+@pytest.fixture
+def finished():
+    """The results that `task_finished` has carried, by their ids."""
+    results = {}
 
     def note(task_result, **_):
-        finished[task_result.id] = task_result.status
+        results[task_result.id] = task_result
 
     task_finished.connect(note)
+    yield results
+    task_finished.disconnect(note)
+
+
+def test_tasks_commit_with_their_caller_and_apply_once(store, finished):
     with suppress(KeyError), transaction.atomic(worker.using):
         write.enqueue(0)
         raise KeyError
@@ -121,8 +139,48 @@ def test_tasks_commit_with_their_caller_and_apply_once(store):
 
     with worker:
         eventually(lambda: len(finished) == 3)
-    assert [finished[result.id] for result in results] == ["SUCCESSFUL", "SUCCESSFUL", "FAILED"]
+    assert [finished[result.id].status for result in results] == ["SUCCESSFUL", "SUCCESSFUL", "FAILED"]
     assert store.effects() == [1, 2]
+
+
+def test_a_task_that_exits_or_fails_at_its_commit_is_finished(store, finished):
+    store.query("CREATE TABLE orders (id integer PRIMARY KEY)")
+    store.query("CREATE TABLE lines (order_id integer REFERENCES orders DEFERRABLE INITIALLY DEFERRED)")
+    ids = [add_orphan.enqueue().id, leave.enqueue().id]
+
+    with worker:
+        eventually(lambda: len(finished) == 2)
+    outcomes = [(finished[id].status, finished[id].attempts, finished[id].errors[0].exception_class) for id in ids]
+    assert outcomes == [("FAILED", 2, IntegrityError), ("FAILED", 2, SystemExit)]
+
+
+def test_the_signal_carries_the_normalized_return_value(store, finished):
+    plain, odd = give.enqueue("tuple"), give.enqueue("object")
+    worker.drain()
+
+    assert finished[plain.id].return_value == [1, "b"]
+    with pytest.raises(ValueError, match="JSON"):
+        _ = finished[odd.id].return_value
+
+
+def test_a_task_runs_and_has_a_result_after_its_queue_has_been_removed(store, monkeypatch):
+    with backend(keep_results=True):
+        result = write.enqueue(1)
+        monkeypatch.setattr(task_backends["default"], "queues", {"other"})
+
+        worker.drain()
+        assert (store.effects(), write.get_result(result.id).status) == ([1], "SUCCESSFUL")
+
+
+def test_the_error_of_a_task_names_the_module_that_is_missing(store, monkeypatch, tmp_path):
+    (tmp_path / "invoices.py").write_text("import absent_pdf_library")
+    monkeypatch.syspath_prepend(tmp_path)
+    body = {"task": "invoices.render", "queue": "default", "args": [], "kwargs": {}, "enqueued_at": timezone.now()}
+    with transaction.atomic(worker.using):
+        sendoff.send(connections[worker.using], "django.tasks.default", json=body)
+
+    with pytest.raises(sendoff.Reject, match="the module absent_pdf_library is missing"):
+        worker.drain()
 
 
 def test_a_task_can_wait_but_has_no_priority_or_stored_result(store):

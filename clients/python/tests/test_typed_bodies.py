@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from enum import Enum
-from typing import Generic, Literal, TypeVar
+from typing import TYPE_CHECKING, ClassVar, Generic, Literal, TypeVar
 from uuid import UUID, uuid4
 
 import drivers
@@ -12,6 +12,9 @@ import pytest
 
 import sendoff
 from sendoff._outbox import build_from
+
+if TYPE_CHECKING:
+    from logging import Logger
 
 
 class Size(Enum):
@@ -111,6 +114,16 @@ class Count:
 )
 def test_a_field_keeps_its_type(kind, value):
     assert message(Page([value])).json(Page[kind]) == Page([value])
+
+
+def test_a_class_variable_may_have_a_type_that_only_type_checkers_import():
+    @dataclass
+    class Logged:
+        log: ClassVar[Logger]
+        quoted: "ClassVar[Logger]"  # noqa: UP037
+        day: date
+
+    assert message({"day": "2030-01-01"}).json(Logged) == Logged(date(2030, 1, 1))
 
 
 @drivers.slow

@@ -1,5 +1,6 @@
 """Converts parsed JSON to an annotated type. A mismatch names the field, but never its value."""
 
+from annotationlib import Format
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import MISSING, fields, is_dataclass
@@ -99,12 +100,14 @@ def _scalar(kind: Any, value: Any) -> Any:
 def _dataclass(kind: Any, given: dict[str, Any], path: str) -> Any:
     origin = get_origin(kind) or kind
     variables = dict(zip(getattr(origin, "__parameters__", ()), get_args(kind), strict=False))
-    hints = {name: _substituted(hint, variables) for name, hint in get_type_hints(origin).items()}
+    # An annotation that is no field, such as a `ClassVar`, may name a type that only type checkers import.
+    hints = get_type_hints(origin, format=Format.FORWARDREF)
 
     values = {}
     for field in fields(origin):
         if field.init and field.name in given:
-            values[field.name] = decode(hints[field.name], given[field.name], f"{path}.{field.name}")
+            hint = _substituted(hints[field.name], variables)
+            values[field.name] = decode(hint, given[field.name], f"{path}.{field.name}")
         elif field.init and field.default is MISSING and field.default_factory is MISSING:
             raise undecodable(f"{path}.{field.name} is missing")
     return origin(**values)

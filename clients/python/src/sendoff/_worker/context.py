@@ -37,6 +37,8 @@ class Context:
     # As JSON.
     _result: str | None = field(default=None, repr=False)
     _has_committed: bool = field(default=False, repr=False)
+    # Called after the rollback, if the attempt's error will quarantine the message.
+    _on_final_error: Callable[[BaseException], None] | None = field(default=None, repr=False)
 
     @property
     def batch(self) -> str | None:

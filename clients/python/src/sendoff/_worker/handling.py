@@ -15,7 +15,8 @@ from .._late import tolerating
 from .._message import Message, handled_topic
 from .._once import Attempt, Enter, StrictStack
 from .._spans import Span
-from .context import Context, Work, current, isolated
+from .context import Context, Work, current, give_up_reason, isolated
+from .lost_connections import is_connection_loss
 from .subscriber import Subscriber
 from .tick import decode_tick
 from .turns import EndTurn
@@ -85,7 +86,21 @@ class Handling:
                 [context] = self.contexts
                 with self.attempt.entering_hook():
                     await self._enter_hook(stack, hook, context)
-            await self._handle()
+            try:
+                await self._handle()
+            except BaseException as error:
+                self._report_if_final(error)
+                raise
+
+    def _report_if_final(self, error: BaseException) -> None:
+        # The messages of a shared transaction run again alone, and a first lost connection uses no attempt.
+        [context, *others] = self.contexts
+        reason = give_up_reason(context, error)
+        if others or reason is None or (reason == "attempts" and is_connection_loss(error)):
+            return
+
+        if context._on_final_error:
+            context._on_final_error(error)
 
     async def _handle(self) -> None:
         if len(self.contexts) > 1:

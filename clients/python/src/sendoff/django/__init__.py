@@ -20,8 +20,8 @@ cannot import is quarantined, and tried again after a deploy.
 - `get_result` and `refresh` need `"keep_results": True`.
 - `priority` is not supported, and Django raises an error.
 - `task_enqueued` is sent at `enqueue`, and `task_started` at each attempt.
-- `task_finished` is sent after the commit, or before the rollback if the task raises and will not be retried. For
-  timeouts and crashes, use `on_give_up`.
+- `task_finished` is sent after the commit, or after the rollback if the task or its commit fails and will not be
+  retried. For timeouts, crashes and lost connections, use `on_give_up`.
 
 A task is a message whose id is `result.id` and whose topic is `django.tasks.ALIAS`, so you can list it or cancel it
 like any other. A running task sees an abort in `sendoff.Context.current().cancelled`. Its header `sendoff-task` has the

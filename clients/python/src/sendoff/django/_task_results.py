@@ -52,6 +52,13 @@ class TaskResult(base.TaskResult):
         return value
 
 
+def normalized(value: object) -> object:
+    """Returns a task's return value as Django's own backends pass it on. It never raises, as the task has succeeded."""
+    with suppress(Exception):
+        return normalize_json(value)
+    return _Missing.VALUE
+
+
 def keep_call(context: Context, call: Call) -> None:
     """Call it before the task, which may commit `context.transaction`. No result can be set after that."""
     _keep(context, call, {})

@@ -3,8 +3,8 @@
 import os
 import traceback
 from collections.abc import Mapping
-from contextlib import suppress
-from dataclasses import replace
+from dataclasses import fields, replace
+from functools import partial
 from typing import Any
 
 from django.db import connections, transaction
@@ -15,7 +15,7 @@ from django.tasks.signals import task_enqueued, task_finished, task_started
 from django.utils import timezone
 from django.utils.module_loading import import_string
 
-from .. import Context, DeliveryDetails, InvalidInput, Message, Reject, _values, message_details, send
+from .. import Context, DeliveryDetails, InvalidInput, Message, _values, message_details, send
 from .._errors import undecodable, verdict
 from .._message import new_id
 from .._worker.summary import class_path, qualify
@@ -89,13 +89,14 @@ class Backend(BaseTaskBackend):
 
         details = self._details(result_id)
         call = details and _task_results.stored_call(details)
-        task = call and _find(call.task)
-        if not (details and call and task):
+        if not (details and call):
             raise TaskResultDoesNotExist(result_id)
 
-        task = task.using(
-            backend=self.alias, queue_name=call.queue, run_after=_task_results.project_time(details.due_at)
-        )
+        try:
+            task = self._enqueued_task(call, run_after=_task_results.project_time(details.due_at))
+        except ImportError as error:
+            raise TaskResultDoesNotExist(result_id) from error
+
         result = replace(self._result(task, details.id, call), **_task_results.progress(details))
         object.__setattr__(result, "_return_value", _task_results.return_value(details))
         return result
@@ -116,10 +117,11 @@ class Backend(BaseTaskBackend):
 
     def _run(self, _: Any, message: Message, context: Context) -> None:
         call = message.json(Call)
-        task = _find(call.task)
-        if task is None:
-            raise undecodable(f"cannot import a task named {call.task}")
-        task = task.using(backend=self.alias, queue_name=call.queue)
+        try:
+            task = self._enqueued_task(call)
+        except ImportError as error:
+            missing = f"; the module {error.name} is missing" if isinstance(error, ModuleNotFoundError) else ""
+            raise undecodable(f"cannot import a task named {call.task}{missing}") from error
 
         now = timezone.now()
         result = replace(
@@ -130,6 +132,7 @@ class Backend(BaseTaskBackend):
             # Django counts the attempts by this list. The earlier workers are unknown.
             worker_ids=[""] * (context.attempt - 1) + [str(os.getpid())],
         )
+        context._on_final_error = partial(self._fail, result)
         task_started.send(type(self), task_result=result)
         if self.supports_get_result:
             _task_results.keep_call(context, call)
@@ -138,22 +141,35 @@ class Backend(BaseTaskBackend):
         try:
             value = task.call(*first, *call.args, **call.kwargs)
         except Exception as error:
-            self._note_failure(result, error, context)
+            if self.supports_get_result:
+                qualify(verdict(error) or error)
             raise
 
         if self.supports_get_result:
             # The task may have changed its arguments in place.
             _task_results.keep_value(context, message.json(Call), value)
-        transaction.on_commit(lambda: self._finish(result, TaskResultStatus.SUCCESSFUL, value), worker.using)
+        returned = _task_results.normalized(value)
+        transaction.on_commit(lambda: self._finish(result, TaskResultStatus.SUCCESSFUL, returned), worker.using)
 
-    def _note_failure(self, result: TaskResult, error: Exception, context: Context) -> None:
-        asked = verdict(error)
-        if self.supports_get_result:
-            qualify(asked or error)
+    def _enqueued_task(self, call: Call, **changes: object) -> Task:
+        """`Task.using` would validate it again, and refuse a queue that has left QUEUES since."""
+        defined = import_string(call.task)
+        if not isinstance(defined, Task):
+            raise ImportError(f"{call.task} is not a task")  # noqa: TRY004
 
-        if isinstance(asked, Reject) or (asked is None and context.is_last_attempt):
-            result.errors.append(TaskError(exception_class_path=class_path(error), traceback=traceback.format_exc()))
-            self._finish(result, TaskResultStatus.FAILED)
+        values = {field.name: getattr(defined, field.name) for field in fields(defined)}
+        task = object.__new__(type(defined))
+        for name, value in (values | {"backend": self.alias, "queue_name": call.queue} | changes).items():
+            object.__setattr__(task, name, value)
+        return task
+
+    def _fail(self, result: TaskResult, error: BaseException) -> None:
+        if isinstance(error, KeyboardInterrupt):
+            return
+
+        details = "".join(traceback.format_exception(error))
+        result.errors.append(TaskError(exception_class_path=class_path(error), traceback=details))
+        self._finish(result, TaskResultStatus.FAILED)
 
     def _finish(self, result: TaskResult, status: TaskResultStatus, value: object = None) -> None:
         finished = replace(result, status=status, finished_at=timezone.now())
@@ -161,8 +177,7 @@ class Backend(BaseTaskBackend):
         task_finished.send_robust(type(self), task_result=finished)
 
     def _result(self, task: Task, id: str, call: Call) -> TaskResult:
-        kind = _task_results.TaskResult if self.supports_get_result else TaskResult
-        return kind(
+        return _task_results.TaskResult(
             task=task,
             id=id,
             status=TaskResultStatus.READY,
@@ -176,10 +191,3 @@ class Backend(BaseTaskBackend):
             errors=[],
             worker_ids=[],
         )
-
-
-def _find(path: str) -> Task | None:
-    with suppress(ImportError):
-        if isinstance(task := import_string(path), Task):
-            return task
-    return None
