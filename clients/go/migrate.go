@@ -31,7 +31,7 @@ type MigrateConfig struct {
 //   - With any other pool, or pgx with a host, dialer or TLS set in code, set the option Store to your URL or DSN, or
 //     set SENDOFF_STORE.
 //
-// A worker warns of restrictions that are set only in code, such as pgx's ChannelBinding or TLS CipherSuites.
+// A worker warns of restrictions that are set only in code, such as TLS CipherSuites.
 //
 // If a pgx pool runs SET ROLE in AfterConnect, Migrate uses that role. The role must own Sendoff's tables or be able to
 // create them, and the login must inherit its rights. Otherwise the login migrates, as it does with the option Store.

@@ -186,7 +186,8 @@ func (w *Worker[Tx]) newRun(ctx context.Context, failures chan error) (*run[Tx],
 	}
 	start.Protocol = protocolFor(start.Subscribers)
 	p := w.client.program(w.config.Binary, map[string]string{
-		"STORE": w.config.Store, "TO": w.config.To, "RELAY_LISTEN": w.config.Listen, "CONFIG": w.config.ConfigFile})
+		"STORE": w.config.Store, "TO": w.config.To, "RELAY_LISTEN": w.config.Listen, "CONFIG": w.config.ConfigFile,
+		"POOL_TLS": pool.TLSMode})
 	p.poolURL = pool.URL
 	return startRun(withoutTrace{ctx}, w, p, start, pool.Size, failures)
 }

@@ -17,6 +17,8 @@ import (
 
 const hookTime = 10 * time.Second
 
+var parameterNames = map[string]string{"ChannelBinding": "channel_binding", "RequireAuth": "require_auth"}
+
 // poolConnString describes the pool's next connection. It returns nothing if the pool's hook fails.
 func poolConnString(ctx context.Context, config *pgxpool.Config) string {
 	ctx, cancel := context.WithTimeout(ctx, hookTime)
@@ -45,6 +47,9 @@ func connString(config *pgx.ConnConfig) string {
 	if config.Database != parsed.Database {
 		text = override(text, "dbname", config.Database)
 	}
+	for _, field := range changedFields(&config.Config, parsed, "ChannelBinding", "RequireAuth") {
+		text = override(text, parameterNames[field], reflect.ValueOf(config.Config).FieldByName(field).String())
+	}
 	// Without a host, pgx searches its own list of folders for a socket.
 	if strings.HasPrefix(config.Host, "/") && len(config.Fallbacks) == 0 {
 		text = override(text, "host", config.Host)
@@ -52,17 +57,30 @@ func connString(config *pgx.ConnConfig) string {
 	return text
 }
 
-// lostSettings warns of restrictions that were set in code, and that the relay does not get.
-func lostSettings(config *pgx.ConnConfig) string {
-	parsed, err := pgconn.ParseConfig(config.ConnString())
-	if err != nil {
+// tlsMode returns the sslmode that checks as much as the configuration does, or nothing if that allows plain text.
+func tlsMode(config *pgconn.Config) string {
+	if slices.ContainsFunc(servers(config), func(server *pgconn.FallbackConfig) bool { return server.TLSConfig == nil }) {
 		return ""
 	}
 
-	names := changedFields(&config.Config, parsed, "ChannelBinding", "RequireAuth")
-	if config.TLSConfig != nil && parsed.TLSConfig != nil {
-		names = append(names, changedFields(config.TLSConfig, parsed.TLSConfig, "CipherSuites", "CurvePreferences", "MaxVersion")...)
+	switch settings := config.TLSConfig; {
+	case !settings.InsecureSkipVerify && settings.ServerName == config.Host:
+		return "verify-full"
+	case !settings.InsecureSkipVerify || settings.VerifyPeerCertificate != nil || settings.VerifyConnection != nil:
+		return "verify-ca"
+	default:
+		return "require"
 	}
+}
+
+// lostSettings warns of restrictions that were set in code, and that the relay does not get.
+func lostSettings(config *pgx.ConnConfig) string {
+	parsed, err := pgconn.ParseConfig(config.ConnString())
+	if err != nil || config.TLSConfig == nil || parsed.TLSConfig == nil {
+		return ""
+	}
+
+	names := changedFields(config.TLSConfig, parsed.TLSConfig, "CipherSuites", "CurvePreferences", "MaxVersion")
 	if len(names) == 0 {
 		return ""
 	}

@@ -43,6 +43,7 @@ func (d poolDriver) Pool(ctx context.Context) (driver.Pool, error) {
 	config := d.pool.Config()
 	pool := driver.Pool{URL: poolConnString(ctx, config), Size: int(config.MaxConns)}
 	if pool.URL == "" {
+		pool.TLSMode = tlsMode(&config.ConnConfig.Config)
 		return pool, nil
 	}
 

@@ -14,7 +14,7 @@ from sqlalchemy.ext.asyncio import create_async_engine
 from sqlalchemy.pool import NullPool
 
 import sendoff.django
-from sendoff._worker.urls import of_django, of_pool
+from sendoff._worker.urls import Inexpressible, of_django, of_pool
 
 
 def url(scheme, **connect_args):
@@ -94,7 +94,7 @@ def test_the_address_may_be_in_an_option_file(new_store, tmp_path, name):
         ("MySQLdb", {"ssl_mode": "VERIFY_IDENTITY", "ssl": {"ca": "c"}}, "ssl_ca=c&ssl_mode=verify_identity", None),
         ("psycopg", {"require_auth": "md5", "sslcrldir": "d"}, "require_auth=md5&sslcrldir=d", None),
         ("psycopg", {"ssl_min_protocol_version": "TLSv1.3"}, "ssl_min_protocol_version=TLSv1.3", None),
-        ("psycopg", {"gssencmode": "require"}, "", "gssencmode"),
+        ("psycopg", {"sslcertmode": "require"}, "", "sslcertmode"),
     ],
 )
 def test_djangos_tls_options_are_kept_or_named(caplog, package, options, query, ignored):
@@ -106,6 +106,19 @@ def test_djangos_tls_options_are_kept_or_named(caplog, package, options, query, 
     )
     assert sorted(parse_qsl(urlsplit(of_django(connection)).query)) == parse_qsl(query)
     assert [record.args[0] for record in caplog.records] == ([ignored] if ignored else [])
+
+
+@pytest.mark.parametrize("options", [{"gssencmode": "require"}, {"requirepeer": "postgres"}])
+def test_django_needs_store_for_a_check_of_the_server_that_the_relay_lacks(options):
+    connection = SimpleNamespace(vendor="postgresql", get_connection_params=options.copy)
+    with pytest.raises(Inexpressible, match=next(iter(options))):
+        of_django(connection)
+
+
+def test_a_store_is_told_how_much_the_pools_context_checks():
+    engine = create_async_engine("postgresql+asyncpg://127.0.0.1", connect_args={"ssl": ssl.create_default_context()})
+    worker = sendoff.aio.Worker(engine, store="postgres://127.0.0.1/shop")
+    assert wait(worker._relay_environment())["SENDOFF_POOL_TLS"] == "verify-full"
 
 
 def test_the_start_names_a_setting_that_needs_store():

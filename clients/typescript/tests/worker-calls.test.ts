@@ -196,14 +196,14 @@ test("a bad option is refused by name", () => {
 
 test("the relay's TLS is as strict as the pool's", async (t) => {
   const binary = join(folder(t), "relay");
-  writeFileSync(binary, `#!/bin/sh\n[ $1 = worker ] || echo sendoff 0.1.4\nprintf %s "$SENDOFF_STORE$SENDOFF_POOL_URL" >"$0.url"\n`, { mode: 0o755 });
+  writeFileSync(binary, `#!/bin/sh\n[ $1 = worker ] || echo sendoff 0.1.4\nprintf %s "$SENDOFF_STORE$SENDOFF_POOL_URL$SENDOFF_POOL_TLS" >"$0.url"\n`, { mode: 0o755 });
   const url = "postgres://127.0.0.1/d?sslmode=require";
   const cases: [Connection, RegExp, string?][] = [
     [new pg.Pool({ connectionString: url }), /=requirepostgres:.*verify-full&sslrootcert=/, url],
     [new pg.Pool({ connectionString: `${url}&uselibpqcompat=true` }), /compat=true(?!.*ssl)/],
     [new pg.Pool({ password: "a&b", ssl: { rejectUnauthorized: false } }), /password=a%26b&sslmode=require$/],
     [new pg.Pool({ ssl: { ca: "roots" } }), /verify-full&sslrootcert=/],
-    [new pg.Pool({ ssl: { key: "private" } }), /^$/],
+    [new pg.Pool({ ssl: { key: "private" } }), /^verify-full$/],
     [new pg.Pool({ password: () => "token" }), /password=token$/],
     [mysql.createPool({ ssl: {} }), /verify_identity&ssl-ca=/],
     [mysql.createPool({ ssl: { ca: "roots" } }), /verify_ca&ssl-ca=/],

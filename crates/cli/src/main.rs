@@ -28,6 +28,7 @@ mod loopback;
 mod members;
 mod outages;
 mod output;
+mod pool_tls;
 mod redact;
 mod secret;
 mod shared_credentials;

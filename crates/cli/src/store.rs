@@ -58,6 +58,9 @@ impl Store {
         url: &str,
         context: StoreContext,
     ) -> Result<Self, Error> {
+        let raised = crate::pool_tls::raised(url);
+        let url = raised.as_deref().unwrap_or(url);
+
         check_flags(configuration, url)?;
         let remedy = remedy(configuration, url);
         let options = configuration.options().with_extension(context);

@@ -34,6 +34,7 @@ type Driver[Tx any] interface {
 // Pool has zero values for what the library does not tell.
 type Pool struct {
 	URL          string
+	TLSMode      string // Without a URL: how much the pool checks the server's certificate, as an sslmode.
 	Size         int
 	IsSingleConn bool
 	Warning      string // About settings that do not suit a worker.

@@ -20,7 +20,7 @@ import type { Program } from "./program.js";
 import { Progress } from "./progress.js";
 import { type Batch, Relay, type Result } from "./relay.js";
 import { makeTick, type Schedule, scheduleFields, type Tick, type TickTimes } from "./schedule.js";
-import { explainMissingStore, poolUrl } from "./store.js";
+import { explainMissingStore, poolSettings, type PoolSettings } from "./store.js";
 import { checkCount, counting, givingUp, type Options, registration, type ScheduleOptions, type SubscribeOptions, type Subscriber, subscriber } from "./subscriber.js";
 import { runTasks } from "./tasks.js";
 import { announceToThreads, isRunByParentThread } from "./threads.js";
@@ -272,7 +272,9 @@ export class Worker<D extends Connection = Connection> {
   async #begin(run: Run): Promise<void> {
     try {
       const program = await this.#program();
-      program.env["SENDOFF_POOL_URL"] = await this.#poolUrl();
+      const pool = await this.#poolSettings();
+      program.env["SENDOFF_POOL_URL"] = pool?.url;
+      program.env["SENDOFF_POOL_TLS"] = pool?.tlsMode;
       await this.#checkSqlite();
       if (!run.stopping.signal.aborted) await this.#awaitReady(this.#launch(run, program));
       run.ended ??= this.#keepRunning(run, program);
@@ -359,10 +361,14 @@ export class Worker<D extends Connection = Connection> {
   }
 
   /** The relay may have a store of its own, so a password function that fails is only logged. */
-  #poolUrl(): Promise<string | undefined> {
+  #poolSettings(): Promise<PoolSettings | undefined> {
     const { database, driver } = this.#resources;
     // The error's text may have a secret.
-    return poolUrl(database, driver.dialect).catch((error: unknown) => void this.#log("warn", `reading the pool's login failed with ${Object(error).name}`));
+    return poolSettings(database, driver.dialect).catch((error: unknown) => void this.#log("warn", `reading the pool's login failed with ${Object(error).name}`));
+  }
+
+  async #poolUrl(): Promise<string | undefined> {
+    return (await this.#poolSettings())?.url;
   }
 
   /** Returns the query's one value, or undefined if it fails. */

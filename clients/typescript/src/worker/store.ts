@@ -7,19 +7,27 @@ import type { Dialect } from "../drivers/driver.js";
 import { parsePgUrl } from "../drivers/pg-url.js";
 import { SendoffError } from "../errors.js";
 import { query, run } from "../operation.js";
-import { CLEARED, mysqlTls, type Parameters, postgresTls, untranslatable } from "./tls.js";
+import { CLEARED, mysqlTls, type Parameters, postgresTls, tlsMode, untranslatable } from "./tls.js";
 
 const PASSWORD_MS = 10_000;
 
-/** Returns the URL with the current login, or undefined if a URL cannot say how the pool connects. */
-export async function poolUrl(database: Connection, dialect: Dialect): Promise<string | undefined> {
+export interface PoolSettings {
+  /** With the current login. It is missing if a URL cannot say how the pool connects. */
+  url?: string | undefined;
+  /** How much such a pool checks the server's certificate, as an `sslmode`. */
+  tlsMode?: string | undefined;
+}
+
+export async function poolSettings(database: Connection, dialect: Dialect): Promise<PoolSettings> {
   if (dialect === "sqlite") {
     const [main] = await run(database, () => query("SELECT file FROM pragma_database_list WHERE name = 'main'"));
-    return main?.["file"] ? `sqlite:${String(main["file"])}` : undefined;
+    return main?.["file"] ? { url: `sqlite:${String(main["file"])}` } : {};
   }
   const address = await within(PASSWORD_MS, currentAddress(database));
-  if (!address || address["stream"]) return undefined;
-  return dialect === "postgres" ? postgresUrl(address) : mysqlUrl(address);
+  if (!address || address["stream"]) return {};
+
+  const url = dialect === "postgres" ? postgresUrl(address) : mysqlUrl(address);
+  return url ? { url } : { tlsMode: tlsMode(address["ssl"], dialect) };
 }
 
 /** If the relay asks for a store, adds the settings that kept the pool from having a URL. */

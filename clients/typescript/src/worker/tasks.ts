@@ -11,14 +11,14 @@ import { insert } from "../outbox.js";
 import { remove, type SentMessage } from "../stored.js";
 import type { Program } from "./program.js";
 import { Relay } from "./relay.js";
-import { poolUrl } from "./store.js";
+import { poolSettings } from "./store.js";
 
 const SHOW_MS = 30_000;
 
 /** Has the binary apply those of MySQL or SQLite, and only in the drained database. */
 export async function runTasks(connection: Connection, { binary, env }: Program): Promise<void> {
   const { dialect } = driverFor(connection);
-  const url = await poolUrl(connection, dialect);
+  const { url } = await poolSettings(connection, dialect);
   if (!url && dialect === "sqlite") throw invalid("to drain barriers, the SQLite database must be in a file");
   if (!url) await checkStore(connection, { binary, env });
   await new Relay({ binary, env: url ? { ...env, SENDOFF_STORE: url } : env }, ["--run-tasks"]).finish();

@@ -1,5 +1,6 @@
 // Translates a driver's TLS options to parameters of the relay's URL.
 
+import type { Dialect } from "../drivers/driver.js";
 import { rootsFile } from "./roots.js";
 
 export type Parameters = Record<string, unknown>;
@@ -78,6 +79,17 @@ export function mysqlTls(ssl: unknown, host: unknown): Parameters | undefined {
   if (!roots) return undefined;
   // Anyone can get a certificate from the default roots, so with them the relay checks the name even if mysql2 does not.
   return { ...versions, "ssl-mode": verifyIdentity || !ca ? "verify_identity" : "verify_ca", "ssl-ca": roots };
+}
+
+/** For options that the relay cannot follow: the `sslmode` that checks as much as they do. */
+export function tlsMode(ssl: unknown, dialect: Dialect): string | undefined {
+  if (!ssl) return undefined;
+
+  const { ca, rejectUnauthorized, verifyIdentity, checkServerIdentity, servername } = Object(ssl);
+  if (rejectUnauthorized === false) return "require";
+
+  const checksHost = dialect === "postgres" ? !checkServerIdentity && !servername : verifyIdentity;
+  return checksHost || !ca ? "verify-full" : "verify-ca";
 }
 
 /** Returns the names of the options that the relay cannot follow. */

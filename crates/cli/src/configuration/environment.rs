@@ -14,10 +14,11 @@ pub(super) struct Environment {
 }
 
 /// Known variables that are not settings.
-const OTHERS: [&str; 5] = [
+const OTHERS: [&str; 6] = [
     "SENDOFF_BINARY",
     "SENDOFF_CONFIG",
     "SENDOFF_HOST_TOKENS",
+    "SENDOFF_POOL_TLS",
     "SENDOFF_POOL_URL",
     // Clients set this for every store, but it is a setting only in a build with PostgreSQL.
     "SENDOFF_POSTGRES_SCHEMA",

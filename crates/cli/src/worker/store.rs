@@ -41,32 +41,18 @@ pub(crate) fn open_store(
     };
     let mut context = context(false);
     if let (Some(first_url), Some(application)) =
-        (resolved.clone(), application.filter(|one| one.start.pool.is_some()))
+        (resolved, application.filter(|one| one.start.pool.is_some()))
     {
         let login = PoolLogin { first_url, application: Arc::clone(application) };
         context.login_source = Some(Arc::new(login));
     }
-    let store = Store::open_url(configuration, &url, context).map_err(|error| {
+    Store::open_url(configuration, &url, context).map_err(|error| {
         if given.is_some() || error.kind() != ErrorKind::Invalid {
             return open_failure(error);
         }
         let own = error.what_next().map(|advice| format!("{advice}; ")).unwrap_or_default();
         error.advice(format!("{own}to connect without the pool's URL, {ASK_FOR_STORE}")).into()
-    })?;
-    if resolved.as_deref().and_then(tls_level) > tls_level(&url) {
-        tracing::warn!(
-            event = "weaker_tls",
-            "the store's URL asks for weaker TLS than the application's pool; set its `sslmode`, or leave the store unset to use the pool's settings"
-        );
-    }
-    Ok(store)
-}
-
-/// `None` if the URL does not require TLS.
-fn tls_level(url: &str) -> Option<usize> {
-    let url = sendoff::translate_url(url).replace('_', "-");
-    let (_, mode) = url.rsplit_once("sslmode=")?;
-    ["require", "verify-ca", "verify"].iter().position(|level| mode.starts_with(level))
+    })
 }
 
 /// Asks the application for its pool's current credentials.

@@ -327,22 +327,32 @@ fn items_are_replaced_deleted_and_expired_within_their_tenant() {
 }
 
 #[test]
-fn a_store_with_weaker_tls_than_the_pool_is_kept_with_a_warning() {
-    for (store, pool, warns) in [
-        ("sslmode=require", "sslmode=require&sslmode=verify-full", true),
-        ("sslmode=prefer", "ssl=require", true),
-        ("sslmode=require", "ssl=require", false),
-        // No release took this store, so it can follow the pool.
-        ("schema=shop", "schema=shop&sslmode=require", false),
+fn a_store_with_weaker_tls_than_the_pool_gets_the_pools() {
+    const TLS_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
+
+    for (store, pool, asks_for_tls) in [
+        ("sslmode=disable", "sslmode=require&sslmode=verify-full", true),
+        ("sslmode=disable", "ssl=require", true),
+        ("sslmode=disable", "sslmode=prefer", false),
     ] {
         let (folder, server) = (Folder::new(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
         let url = |query| format!("postgres://shop@{}/shop?{query}", server.local_addr().unwrap());
         let mut command = folder.command(&["worker", "--log-format", "json"]);
         command.env("SENDOFF_STORE", url(store)).env("SENDOFF_POOL_URL", url(pool));
-        let (relay, mut input) = Process::spawn_with_input(command);
+        let (_relay, mut input) = Process::spawn_with_input(command);
         writeln!(input, "{}", start(&json!({}))).unwrap();
+
+        let mut connection = None;
         server.set_nonblocking(true).unwrap();
-        until("it connects", || server.accept().is_ok());
-        until(store, || relay.err().contains("weaker_tls") == warns);
+        until("it connects", || {
+            connection = server.accept().ok();
+            connection.is_some()
+        });
+
+        let (mut connection, _) = connection.unwrap();
+        let mut first_bytes = [0; 8];
+        connection.set_nonblocking(false).unwrap();
+        std::io::Read::read_exact(&mut connection, &mut first_bytes).unwrap();
+        assert_eq!(first_bytes == TLS_REQUEST, asks_for_tls, "{pool}");
     }
 }

@@ -35,7 +35,8 @@ pub(super) fn to_url(url: &str) -> Option<String> {
 
     match database {
         "postgresql" => follow_pgjdbc(&mut query),
-        "mysql" => follow_connector_j(&mut query),
+        // With this option, MariaDB's driver takes the URL.
+        "mysql" if query.get("permitMysqlScheme").is_none() => follow_connector_j(&mut query),
         _ => follow_mariadb(&mut query),
     }
     Some(format!("{database}://{address}?{}", query.0.join("&")))
@@ -86,28 +87,16 @@ fn follow_mariadb(query: &mut Query) {
     const TRUST: &str = "trustServerCertificate";
     const ANY_HOST: &str = "disableSslHostnameVerification";
 
-    let has_options = query.get(TRUST).is_some() || query.get(ANY_HOST).is_some();
-    let verifies =
-        query.get("sslMode").is_some_and(|mode| mode.to_ascii_lowercase().starts_with("verify"));
-    if !query.is_on("useSsl") {
-        if query.get("sslMode").is_some() {
-            query.remove(&["useSsl"]);
-        }
-    } else if has_options {
+    if query.is_on("useSsl") {
         let mode = match (query.is_on(TRUST), query.is_on(ANY_HOST)) {
             (true, _) => "trust",
             (false, true) => "verify-ca",
             (false, false) => "verify-full",
         };
-        query.remove(&["useSsl"]);
         query.set("sslMode", mode);
-    } else if !verifies {
-        // Released versions accept this URL, and its authority may be only in the JVM's trust store.
-        tracing::warn!(
-            "Sendoff checks less for useSsl than MariaDB's driver, which reads it as \
-             sslMode=verify-full; replace it with that, and name a private authority in serverSslCert"
-        );
-        return;
+    }
+    if query.get("sslMode").is_some() {
+        query.remove(&["useSsl"]);
     }
 
     query.remove(&[TRUST, ANY_HOST]);

@@ -210,19 +210,24 @@ class BaseWorker:
 
     async def _relay_environment(self) -> dict[str, str]:
         store = self._store()
-        pool_url = None
         try:
             # A hook may be slow, so the start calls it only if the relay has no other login.
             pool_url = await self._read_pool_url(calls_hooks=not store)
-        except Exception as error:  # noqa: BLE001
-            if isinstance(error, urls.Inexpressible) and not (store or self.config or _binary.has_configuration()):
+        except urls.Inexpressible as error:
+            if not (store or self.config or _binary.has_configuration()):
                 raise error.asking_for_store() from None
+            return self._environment(store, pool_tls=error.tls_mode)
+        except Exception:  # noqa: BLE001
+            pool_url = None
         return self._environment(store, pool_url)
 
-    def _environment(self, store: str | None, pool_url: str | None = None) -> dict[str, str]:
+    def _environment(
+        self, store: str | None, pool_url: str | None = None, pool_tls: str | None = None
+    ) -> dict[str, str]:
         variables = {
             "SENDOFF_STORE": store,
             "SENDOFF_POOL_URL": pool_url,
+            "SENDOFF_POOL_TLS": pool_tls,
             "SENDOFF_POSTGRES_SCHEMA": settings.schema,
             "SENDOFF_TO": self.to,
             "SENDOFF_RELAY_LISTEN": self.listen,

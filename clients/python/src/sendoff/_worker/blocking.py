@@ -137,12 +137,12 @@ class Worker(BaseWorker):
     - If the settings ask for TLS, the relay refuses a server without TLS. Some drivers silently connect to it.
     - If the settings rely on the system's root certificates, the relay also checks the host's name.
 
-    A URL cannot express an `SSLContext` that verifies certificates, so `start` asks for `store`. Of any other
-    `SSLContext`, the relay takes only `minimum_version`. Pass `store` if it has a client certificate. The relay
-    connects without the following settings, and the worker warns of each by name:
+    A URL cannot express an `SSLContext` that verifies certificates, so `start` asks for `store`. So it does for
+    `gssencmode=require` and `requirepeer`. With `store`, the relay still checks as much as the pool, so name a private
+    authority's certificate there. Of any other `SSLContext`, the relay takes only `minimum_version`. Pass `store` if it
+    has a client certificate. The relay connects without the following settings, and the worker warns of each by name:
 
-    - Django on PostgreSQL: `gssencmode=require`, `sslcertmode=require`, `requirepeer`, and a `min_protocol_version`
-      above 3.0.
+    - Django on PostgreSQL: `sslcertmode=require`, and a `min_protocol_version` above 3.0.
     - MySQL: `ssl_key_password` with its key and certificate, and TLS options on a socket.
     - MySQL Connector's list `tls_ciphersuites`.
 

@@ -16,7 +16,6 @@ _POSTGRES_VALUES = {
     "gssencmode": ("disable", "prefer"),
     "sslcertmode": ("disable", "allow"),
     "min_protocol_version": ("3.0",),
-    "requirepeer": (),
 }
 
 _MYSQL = ("host", "port", "user", "password", "dbname", "unix_socket", "read_default_file", *mysql_tls.NAMES)

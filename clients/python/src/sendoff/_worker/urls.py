@@ -23,10 +23,26 @@ _NAMES = {"database": "dbname", "db": "dbname", "passwd": "password", "ssl_conte
 class Inexpressible(Exception):
     """A setting selects or protects the connection, and a URL cannot express it. The text is its name."""
 
+    def __init__(self, setting: str = "", given: Mapping[str, Any] | None = None) -> None:
+        super().__init__(setting)
+        # The relay checks no less than this, whatever its store says.
+        self.tls_mode = _tls_mode(_named(given or {}))
+
     def asking_for_store(self) -> SendoffError:
         return SendoffError(
             f"a URL cannot express the pool's setting {self}; pass store with the same protection", "no_store"
         )
+
+
+def _tls_mode(given: Mapping[str, Any]) -> str | None:
+    tls = given.get("ssl")
+    if isinstance(tls, ssl.SSLContext):
+        if tls.verify_mode == ssl.CERT_NONE:
+            return "require"
+        return "verify-full" if tls.check_hostname else "verify-ca"
+
+    mode = given.get("sslmode") or given.get("ssl_mode") or tls
+    return mode if isinstance(mode, str) else None
 
 
 def text(store: Any) -> Any:
@@ -93,6 +109,12 @@ def of_django(connection: Any) -> str:
             connection.Database.__name__, "pymysql"
         )
         return mysql(django_options.mysql(_mysql_arguments(driver, given)))
+    # The relay has neither, and could then reach another server, or send in plain text.
+    if given.get("gssencmode") == "require":
+        raise Inexpressible("gssencmode", given)
+    if "requirepeer" in given:
+        raise Inexpressible("requirepeer", given)
+
     if role := connection.settings_dict["OPTIONS"].get("assume_role"):
         escaped = role.replace("\\", "\\\\").replace(" ", "\\ ")
         given["options"] = f"{given.get('options', '')} -c role={escaped}"
@@ -100,11 +122,11 @@ def of_django(connection: Any) -> str:
     return _with_query(base, django_options.postgres(given))
 
 
-async def _value(setting: Any, calls_hooks: bool) -> Any:
+async def _value(setting: Any, calls_hooks: bool, others: Mapping[str, Any] | None = None) -> Any:
     if not callable(setting):
         return setting
     if not calls_hooks:
-        raise Inexpressible
+        raise Inexpressible("a function", others)
     return await resolve(setting())
 
 
@@ -113,7 +135,8 @@ async def _of_engine(engine: Any, calls_hooks: bool) -> str | None:
     variables = inspect.getclosurevars(engine.pool._creator).nonlocals
     positional, given = list(variables.get("cargs_tup") or variables.get("cargs", ())), dict(variables["cparams"])
     for hook in engine.dialect.dispatch.do_connect:
-        if (opened := await _value(partial(hook, engine.dialect, None, positional, given), calls_hooks)) is not None:
+        opened = await _value(partial(hook, engine.dialect, None, positional, given), calls_hooks, given)
+        if opened is not None:
             # The hook connects in a way of its own.
             opened.close()
             return None
@@ -130,7 +153,7 @@ async def _of_engine(engine: Any, calls_hooks: bool) -> str | None:
 
 async def _of_asyncpg(given: dict[str, Any], calls_hooks: bool) -> str:
     base, _, query = (given.pop("dsn", None) or "postgres://").partition("?")
-    given["password"] = await _value(given.get("password"), calls_hooks)
+    given["password"] = await _value(given.get("password"), calls_hooks, dict(parse_qsl(query)) | given)
     for name in ("host", "port"):
         if isinstance(given.get(name), list | tuple):
             given[name] = ",".join(map(str, given[name]))
@@ -190,7 +213,7 @@ def _parameters(given: Mapping[str, Any], min_version_name: str) -> dict[str, An
     plain = {name: value for name, value in found.items() if isinstance(value, str | bytes | int | os.PathLike)}
     for name in found.keys() - plain.keys():
         if name.startswith(("ssl", "host", "port", "password", "sock", "failover")):
-            raise Inexpressible(f"{name} ({type(found[name]).__name__})")
+            raise Inexpressible(f"{name} ({type(found[name]).__name__})", given)
         if name.startswith("tls"):
             warn_of_ignored(name)
     return plain

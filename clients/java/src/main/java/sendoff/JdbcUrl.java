@@ -1,6 +1,5 @@
 package sendoff;
 
-import static java.lang.System.Logger.Level.WARNING;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.net.URLEncoder;
@@ -50,7 +49,7 @@ final class JdbcUrl {
             if (value != null && !value.equals("") && !isOverridden) append(url, name, value);
         });
         if (verifiesByDefault() && !url.toString().matches("(?is).*[?&](sslMode|useSsl)=.*")) append(url, "sslMode", "verify-full");
-        return driver.equals("mariadb") ? withSslMode(url.toString()) : url.toString();
+        return url.toString();
     }
 
     /** Adds a PostgreSQL role to a result of {@link #forRelay}, and keeps its other options. */
@@ -62,32 +61,6 @@ final class JdbcUrl {
         if (options.lookingAt()) url.insert(options.end(), encode(" " + option));
         else append(url, "options", option);
         return url.toString();
-    }
-
-    /** Spells out the older TLS options of MariaDB's driver, which a binary before 0.1.7 refuses or checks less for. */
-    private static String withSslMode(String url) {
-        String rest = without(url, "trustServerCertificate|disableSslHostnameVerification");
-        if (!isOn(url, "useS(sl|SL)")) return rest;
-
-        // Released versions accept this URL, and its authority may be only in the JVM's trust store.
-        if (rest.equals(url) && !url.matches("(?is).*[?&](serverSslCert=|sslMode=verify).*")) {
-            Sendoff.LOG.log(WARNING, "the pool's useSsl checks certificates with the JVM's trust store, which the relay cannot read;"
-                + " to have the relay check them too, add serverSslCert or sslMode=verify-full");
-            return url;
-        }
-
-        String mode = isOn(url, "disableSslHostnameVerification") ? "verify-ca" : "verify-full";
-        // The relay recognizes a store as the pool's, and takes its login, only if the pool's URL begins with it.
-        String start = rest.equals(url) ? url : without(rest, "useS(sl|SL)|sslMode");
-        return start + "&sslMode=" + (isOn(url, "trustServerCertificate") ? "trust" : mode);
-    }
-
-    private static String without(String url, String options) {
-        return url.replaceAll("(?<=[?&])(" + options + ")(=[\\w-]*)?(&|$)", "");
-    }
-
-    private static boolean isOn(String url, String option) {
-        return url.matches("(?s).*[?&]" + option + "(=(true|1)?)?(&.*)?");
     }
 
     /** The relay cannot tell the driver's version from the URL. */

@@ -130,9 +130,9 @@ public final class Worker implements AutoCloseable {
      * no store is configured, the client also finds HikariCP behind a wrapper that implements {@code unwrap}. It does not look behind
      * a routing data source.
      *
-     * <p>Commands take the same JDBC URL. With MariaDB's {@code useSsl=true} alone, the relay checks no certificate, and the client
-     * warns. Add {@code serverSslCert} or {@code sslMode=verify-full}. When the database refuses the relay's login, the relay takes
-     * the pool's current user and password.
+     * <p>Commands take the same JDBC URL. The relay cannot read the JVM's trust store, so name a private authority in the URL, as
+     * with MariaDB's {@code serverSslCert}. When the database refuses the relay's login, the relay takes the pool's current user and
+     * password.
      */
     public Worker store(String url) {
         return set("SENDOFF_STORE", url);

@@ -1,7 +1,6 @@
 package sendoff;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.mysql.cj.conf.ConnectionUrl;
@@ -30,11 +29,9 @@ class JdbcTlsTest {
             String url = "jdbc:" + vector.get("driver").asText() + "://127.0.0.1/shop?" + vector.get("query").asText();
             assertEquals(vector.get("mode").asText(), modeOf(url), url);
 
-            // The binary of 0.1.6 refuses MariaDB's older options, so the client spells them out.
             String forRelay = new JdbcUrl(url).forRelay(Map.of());
             assertEquals(vector.get("mode").asText(), modeOf(forRelay), forRelay);
-            assertFalse(forRelay.matches(".*(trustServerCertificate|disableSslHostnameVerification).*"), forRelay);
-            if (!url.matches(".*(trustServerCertificate|disableSslHostnameVerification).*")) assertTrue(forRelay.startsWith(url), forRelay);
+            assertTrue(forRelay.startsWith(url), forRelay);
         });
     }
 

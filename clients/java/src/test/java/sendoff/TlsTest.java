@@ -10,7 +10,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.Properties;
 import org.junit.jupiter.api.Tag;
-import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.condition.EnabledIfEnvironmentVariable;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -32,7 +31,7 @@ class TlsTest {
         "mariadb", List.of("sslMode=trust", "sslMode=verify-full", "sslMode=verify-ca&serverSslCert=OWN",
             "sslMode=verify-ca&serverSslCert=OTHER", "sslMode=verify-full&serverSslCert=OWN", "useSsl=true&serverSslCert=OWN",
             "useSSL=true&trustServerCertificate=true", "useSsl=true&trustServerCertificate=false", "trustServerCertificate=true",
-            "sslMode=trust&serverSslCert=OTHER", "useSsl=true&disableSslHostnameVerification=true&serverSslCert=OWN"));
+            "useSsl=true", "sslMode=trust&serverSslCert=OTHER", "useSsl=true&disableSslHostnameVerification=true&serverSslCert=OWN"));
     private final List<String> differences = new ArrayList<>();
     private int connections;
 
@@ -57,12 +56,6 @@ class TlsTest {
         }
         assertEquals(List.of(), differences);
         assertTrue(connections > SETTINGS.get(driver).size());
-    }
-
-    @Test
-    void aCheckThatNeedsTheJvmsTrustStoreGetsAWarning() throws Exception {
-        var pool = Pool.of(new DriverManagerDataSource("jdbc:mariadb://127.0.0.1/shop?useSsl=true"));
-        assertTrue(Fixture.warnings(pool::url).contains("useSsl"));
     }
 
     private void compare(String url, String settings) throws Exception {
