@@ -43,6 +43,10 @@ final class Admission {
         return db.update("UPDATE sendoff_inbox SET consumer = ?" + ROW, key[0], marker, key[1], key[2]) == 1;
     }
 
+    boolean exists(Database db) throws SQLException {
+        return !db.query("SELECT 1 FROM " + db.table("inbox") + ROW, row -> row.getInt(1), key).isEmpty();
+    }
+
     private boolean insert(Database db, Object consumer) throws SQLException {
         String insert = "INSERT INTO " + db.table("inbox") + " (consumer, source, id) VALUES (?, ?, ?) ON ";
         // On MySQL, a changed row counts as 2. An unchanged one would count as 1, like a new one.

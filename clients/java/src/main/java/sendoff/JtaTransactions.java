@@ -54,12 +54,9 @@ public final class JtaTransactions implements Transactions {
 
     @Override
     public <T> T read(Call<Connection, T> call) throws SQLException {
-        // REQUIRES_NEW may have suspended the transaction that this thread began.
-        Owned own = owned.get();
-        boolean isInOwn = own != null && own.transaction.equals(unchecked(manager::getTransaction));
-
+        Owned own = currentOwn();
         try {
-            if (isInOwn) return call.on(own.connection);
+            if (own != null) return call.on(own.connection);
             try (var connection = dataSource.getConnection()) {
                 return call.on(connection);
             }
@@ -122,6 +119,13 @@ public final class JtaTransactions implements Transactions {
         }
     }
 
+    /** Interposed callbacks run after all others, so no check before the commit can see an error that one of them swallows. */
+    @Override
+    public void confirmCommit(Call<Connection, Boolean> hasCommitted) {
+        Owned own = currentOwn();
+        if (own != null && own.hasCommitted == null) own.hasCommitted = hasCommitted;
+    }
+
     /** JTA does not show what a message has left in the transaction, such as entities, scoped beans and observers. */
     @Override
     public boolean resetForNextMessage() {
@@ -141,6 +145,12 @@ public final class JtaTransactions implements Transactions {
     @Override
     public boolean isOpen() {
         return status() != Status.STATUS_NO_TRANSACTION;
+    }
+
+    /** Null unless this class began the thread's transaction. REQUIRES_NEW may have suspended such a one. */
+    private Owned currentOwn() {
+        Owned own = owned.get();
+        return own != null && own.transaction.equals(unchecked(manager::getTransaction)) ? own : null;
     }
 
     private <T, E extends Exception> T inNewTransaction(Work<T, E> work) throws E {
@@ -189,6 +199,10 @@ public final class JtaTransactions implements Transactions {
             Sendoff.LOG.log(ERROR, "a callback failed after the commit, and will not be retried", error);
         } finally {
             PoolTransactions.release(own.connection);
+        }
+
+        if (own.hasCommitted != null && !Database.unchecked(() -> read(own.hasCommitted))) {
+            throw new SendoffException("no_transaction", "the database rolled the transaction back; a callback swallowed its error");
         }
     }
 
@@ -272,6 +286,7 @@ public final class JtaTransactions implements Transactions {
     private final class Owned implements Synchronization {
         private final Transaction transaction;
         private final Connection connection;
+        private Call<Connection, Boolean> hasCommitted;
         private volatile boolean isCommitted;
 
         Owned(Transaction transaction, Connection connection) {

@@ -234,6 +234,7 @@ public final class Sendoff {
         var needsSweep = new AtomicBoolean();
         boolean isNew = transactions.atomically(() -> {
             if (!write(admission::admit)) return false;
+            transactions.confirmCommit(connection -> admission.exists(Database.of(transactions, connection, schema)));
             needsSweep.set(InboxSweep.isDue() && !InboxSweep.runAfterCommit(this));
             try (var guard = new Guard(admission)) {
                 write(guard::begin);

@@ -18,7 +18,7 @@ public interface Transactions {
 
     <T> T read(Call<Connection, T> call) throws SQLException;
 
-    /** Throws {@code no_transaction} unless the call would commit with the application's writes, or after them. */
+    /** Throws {@code no_transaction} unless the call would commit with the application's writes. */
     <T> T write(Call<Connection, T> call) throws SQLException;
 
     /** Runs work in a transaction that cannot commit if the work throws. */
@@ -38,6 +38,9 @@ public interface Transactions {
     default boolean afterCommit(Call<Connection, ?> cleanup) {
         return false;
     }
+
+    /** For a manager whose commit may succeed although the database has rolled back: asks afterwards whether it has committed. */
+    default void confirmCommit(Call<Connection, Boolean> hasCommitted) {}
 
     /** Forgets what the last message has cached, so that another can share its transaction. Returns false if it must commit first. */
     default boolean resetForNextMessage() {

@@ -214,7 +214,7 @@ public final class Worker implements AutoCloseable {
         Check.that(supervisor == null, "the worker has already been started");
         Check.that(!subscribers.isEmpty(), "the worker has no subscriber");
         if (!transactionWrappers.isEmpty()) subscribers.forEach(Worker::ignoreBatchMax);
-        warnIfOutsideJta();
+        refuseIfOutsideJta();
         firstError.set(new CompletableFuture<>());
         var starting = new Supervisor(this, pool().concurrency(concurrency), isForDrain);
         starting.start();
@@ -222,15 +222,12 @@ public final class Worker implements AutoCloseable {
     }
 
     /** An application's own {@link Transactions} may well join JTA. */
-    private void warnIfOutsideJta() {
+    private void refuseIfOutsideJta() {
         if (!(sendoff.transactions instanceof PoolTransactions) || !pool().isManagedByJta()) return;
 
         List<String> names = subscribers.keySet().stream().filter(name -> subscribers.get(name).usesTransaction()).toList();
-        if (names.isEmpty()) return;
-
-        Sendoff.LOG.log(WARNING, "the data source is managed by JTA, but the worker is not, so what " + String.join(", ", names)
-            + " writes in @Transactional methods commits apart from the inbox and can be applied twice;"
-            + " create the worker from a Sendoff with JtaTransactions");
+        Check.that(names.isEmpty(), "the data source is managed by JTA, but the worker is not, so what " + String.join(", ", names)
+            + " writes in @Transactional methods could be applied twice; create the worker from a Sendoff with JtaTransactions");
     }
 
     private static void ignoreBatchMax(String name, Subscriber subscriber) {

@@ -3,7 +3,6 @@ package sendoff;
 import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -12,6 +11,7 @@ import static sendoff.Narayana.MANAGER;
 import static sendoff.VectorsTest.refused;
 
 import com.arjuna.ats.arjuna.coordinator.TxControl;
+import com.arjuna.ats.internal.jta.transaction.arjunacore.TransactionSynchronizationRegistryImple;
 import com.zaxxer.hikari.HikariDataSource;
 import io.agroal.api.AgroalDataSource;
 import jakarta.persistence.EntityManager;
@@ -187,17 +187,24 @@ class JtaTest {
         }
 
         @ParameterizedTest
-        @ValueSource(strings = {"deferred constraint", "early commit", "swallowed error"})
+        @ValueSource(strings = {"deferred constraint", "early commit", "swallowed error", "interposed callback"})
         void aCommitThatPostgresRefusesIsRetried(String fault) throws Exception {
             assumeTrue(isPostgres, "MySQL refuses none of these");
             jdbc.execute("CREATE TABLE IF NOT EXISTS seats (seat int UNIQUE DEFERRABLE INITIALLY DEFERRED)");
+            Worker.Step swallow = () -> {
+                // Once Hibernate has nothing left to flush, no later statement reveals the error.
+                sessions.getCurrentSession().flush();
+                assertThrows(DataAccessException.class, () -> enlisted.execute("SELECT 1 / 0"));
+            };
 
             handle(worker -> worker.subscribe("billing", "orders", delivery -> {
                 if (bill() > 1) return;
                 switch (fault) {
                     case "deferred constraint" -> enlisted.update("INSERT INTO seats VALUES (1), (1)");
                     case "early commit" -> assertThrows(RollbackException.class, MANAGER::commit);
-                    default -> beforeCommit(() -> assertThrows(DataAccessException.class, () -> enlisted.execute("SELECT 1 / 0")));
+                    case "swallowed error" -> beforeCommit(swallow);
+                    default -> new TransactionSynchronizationRegistryImple()
+                        .registerInterposedSynchronization(new Callbacks(swallow, () -> {}));
                 }
             }).backoffFirst(Duration.ofMillis(50)));
 
@@ -281,20 +288,20 @@ class JtaTest {
         }
 
         @Test
-        void aWorkerOutsideJtaWarnsOnAManagedPool() throws Exception {
-            assertTrue(startWarnings(new Worker(pool, "shop"), true).contains(ADVICE));
-            assertFalse(startWarnings(new Worker(pool, "shop"), false).contains(ADVICE));
-            assertFalse(startWarnings(new Worker(jta), true).contains(ADVICE));
+        void aWorkerOutsideJtaIsRefusedOnAManagedPool() throws Exception {
+            assertTrue(refused("invalid", () -> startAndStop(new Worker(pool, "shop"), true)).getMessage().contains(ADVICE));
+
+            startAndStop(new Worker(pool, "shop"), false);
             try (var unmanaged = Narayana.unmanagedPool(url)) {
-                assertFalse(startWarnings(new Worker(unmanaged, "shop"), true).contains(ADVICE));
+                startAndStop(new Worker(unmanaged, "shop"), true);
             }
         }
 
-        private String startWarnings(Worker worker, boolean hasTransaction) throws Exception {
+        private void startAndStop(Worker worker, boolean hasTransaction) {
             try (worker) {
                 Subscriber subscriber = worker.subscribe("billing", "orders", delivery -> bill());
                 if (!hasTransaction) subscriber.withoutTransaction();
-                return warnings(worker.binary(BINARY).store(store.toString())::start);
+                worker.binary(BINARY).store(store.toString()).start();
             }
         }
 
@@ -307,7 +314,8 @@ class JtaTest {
 
             try (var beans = springWithJta()) {
                 beans.registerBean(JdbcTransactionManager.class, () -> new JdbcTransactionManager(pool));
-                assertTrue(warnings(beans::refresh).contains(ADVICE));
+                var error = assertThrows(RuntimeException.class, beans::refresh);
+                assertTrue(NestedExceptionUtils.getMostSpecificCause(error).getMessage().contains(ADVICE));
             }
         }
 
@@ -381,7 +389,8 @@ class JtaTest {
             var resume = new CompletableFuture<Void>();
             var lateOutcome = new CompletableFuture<Exception>();
 
-            try (var worker = (isJta ? new Worker(jta) : new Worker(pool, "shop")).binary(BINARY).store(store.toString())) {
+            try (var unmanaged = Narayana.unmanagedPool(url);
+                    var worker = (isJta ? new Worker(jta) : new Worker(unmanaged, "shop")).binary(BINARY).store(store.toString())) {
                 worker.aroundTransaction((delivery, transaction) -> {
                     try {
                         transaction.run();
@@ -402,7 +411,7 @@ class JtaTest {
                 jta.sendInOwnTransaction(Message.to("orders"));
 
                 await(() -> !jdbc.queryForList("SELECT 1 FROM orders").isEmpty());
-                await(() -> pool.getMetrics().activeCount() == 0);
+                await(() -> (isJta ? pool : unmanaged).getMetrics().activeCount() == 0);
                 resume.complete(null);
                 assertNotNull(lateOutcome.join());
             } finally {

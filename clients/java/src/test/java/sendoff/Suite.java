@@ -224,14 +224,16 @@ abstract class Suite extends Fixture {
     }
 
     @Test
-    void aSendAfterTheCommitIsKeptWithoutASecondConnection() {
+    void afterTheCommitOnlyAnExplicitlySeparateWriteIsAccepted() {
         Runnable late = () -> {
             // Spring only logs a listener's failure, so the assertions come before the sends that are counted.
             refused("no_transaction", () -> sendoff.admit("billing", "shop", 1));
+            assertTrue(refused("no_transaction", () -> sendoff.send(unique())).getMessage().contains("AFTER_COMMIT"));
             var pool = context.getBean(HikariDataSource.class).getHikariPoolMXBean();
-            assertEquals(1, sendoff.<Integer>write(db -> pool.getActiveConnections()));
-            sendoff.send(unique());
-            commit(() -> sendoff.send(unique()));
+            assertEquals(1, sendoff.transactions.<Integer, RuntimeException>separately(
+                () -> sendoff.write(db -> pool.getActiveConnections()), 10));
+            sendoff.sendInOwnTransaction(unique());
+            template(Propagation.REQUIRES_NEW).executeWithoutResult(status -> sendoff.send(unique()));
             sendoff.handle("billing", unique(), shop::bill);
         };
         commit(() -> context.publishEvent(new Shop.Event(() -> sendoff.send(unique()), late)));
@@ -241,10 +243,13 @@ abstract class Suite extends Fixture {
     }
 
     @Test
-    void aSendAfterAReadOnlyTransactionIsKept() {
+    void aSendAfterAReadOnlyTransactionNeedsItsOwn() {
         var readOnly = template(Propagation.REQUIRED);
         readOnly.setReadOnly(true);
-        readOnly.executeWithoutResult(status -> context.publishEvent(new Shop.Event(() -> {}, () -> sendoff.send(unique()))));
+        readOnly.executeWithoutResult(status -> context.publishEvent(new Shop.Event(() -> {}, () -> {
+            refused("no_transaction", () -> sendoff.send(unique()));
+            sendoff.sendInOwnTransaction(unique());
+        })));
         assertRows(1, outbox);
     }
 

@@ -1,7 +1,5 @@
 package sendoff.spring;
 
-import static java.lang.System.Logger.Level.WARNING;
-
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnBean;
@@ -32,8 +30,6 @@ import sendoff.Webhooks;
 })
 @ConditionalOnClass(name = "org.springframework.jdbc.datasource.DataSourceUtils")
 public class SendoffAutoConfiguration {
-    private static final String JTA_ADVICE = "declare a Sendoff bean with JtaTransactions";
-
     @Bean
     @Lazy(false) // It has to see each transaction begin.
     @ConditionalOnMissingBean
@@ -89,16 +85,15 @@ public class SendoffAutoConfiguration {
     private static PlatformTransactionManager choose(ObjectProvider<PlatformTransactionManager> managers) {
         var primary = managers.getIfUnique();
         if (SpringTransactions.dataSourceOf(primary) != null) return primary;
-        var usable = managers.stream().filter(each -> SpringTransactions.dataSourceOf(each) != null).toList();
-        boolean isJta = primary instanceof JtaTransactionManager;
-        if (usable.size() != 1) {
-            throw new SendoffException("invalid", "Sendoff needs one JDBC or JPA transaction manager, but found " + usable.size()
-                + "; " + (isJta ? JTA_ADVICE : "declare one as @Primary, or declare your own Sendoff bean"));
+        if (primary instanceof JtaTransactionManager) {
+            throw new SendoffException("invalid", "the primary transaction manager is JTA's, so with any other, a listener's"
+                + " @Transactional writes could be applied twice; declare a Sendoff bean with JtaTransactions");
         }
 
-        if (isJta) {
-            System.getLogger("sendoff").log(WARNING, "the primary transaction manager is JTA's, but Sendoff uses another, so a"
-                + " listener's @Transactional writes commit apart from the inbox and can be applied twice; " + JTA_ADVICE);
+        var usable = managers.stream().filter(each -> SpringTransactions.dataSourceOf(each) != null).toList();
+        if (usable.size() != 1) {
+            throw new SendoffException("invalid", "Sendoff needs one JDBC or JPA transaction manager, but found " + usable.size()
+                + "; declare one as @Primary, or declare your own Sendoff bean");
         }
         return usable.get(0);
     }

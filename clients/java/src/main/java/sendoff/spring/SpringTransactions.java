@@ -10,7 +10,6 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Set;
 import java.util.WeakHashMap;
-import java.util.concurrent.atomic.AtomicBoolean;
 import javax.sql.DataSource;
 import org.springframework.dao.CannotAcquireLockException;
 import org.springframework.jdbc.core.JdbcTemplate;
@@ -39,11 +38,12 @@ import sendoff.Transactions;
 public final class SpringTransactions implements Transactions {
     private static final System.Logger LOG = System.getLogger("sendoff");
     private static final int MARIADB_RECORD_CHANGED = 1020;
+    /** Bound while {@code sendInOwnTransaction} reuses a finished transaction's connection. */
+    private static final ScopedValue<Boolean> COMMITS_ALONE = ScopedValue.newInstance();
     private final PlatformTransactionManager manager;
     private final DataSource dataSource;
     /** While its listeners run, Spring still presents a finished transaction as active, and lets others join it. */
     private final Set<ConnectionHolder> finished = Collections.synchronizedSet(Collections.newSetFromMap(new WeakHashMap<>()));
-    private final AtomicBoolean hasWarned = new AtomicBoolean();
 
     public SpringTransactions(PlatformTransactionManager manager) {
         this.manager = manager;
@@ -80,12 +80,10 @@ public final class SpringTransactions implements Transactions {
 
     @Override
     public <T> T write(Call<Connection, T> call) throws SQLException {
+        if (COMMITS_ALONE.isBound()) return commitAlone(holder().getConnection(), call);
         if (isAfterCompletion()) {
-            if (!hasWarned.getAndSet(true)) {
-                LOG.log(WARNING, "a send after its transaction commits separately, so a crash can lose it; use a plain @EventListener");
-            }
-            // Reuse the connection if possible: listeners that each wait for a second one can exhaust the pool.
-            return finished.contains(holder()) ? commitAlone(holder().getConnection(), call) : atomically(() -> write(call));
+            throw new SendoffException("no_transaction", "the transaction has already ended, as in an AFTER_COMMIT listener, so a crash"
+                + " could lose this write; use a plain @EventListener, or to send alone, use sendInOwnTransaction");
         }
         requireWritable();
         // JPA defers its updates. Their row locks must come first, or a key's messages could overtake each other.
@@ -110,8 +108,8 @@ public final class SpringTransactions implements Transactions {
 
     @Override
     public <T, E extends Exception> T separately(Work<T, E> write, int secondsMax) throws E {
-        if (finished.contains(holder())) return write.run(); // It commits alone, on the finished transaction's connection.
         // Callers that each hold a connection and wait for a second one can exhaust the pool.
+        if (finished.contains(holder())) return ScopedValue.where(COMMITS_ALONE, true).call(write::run);
         if (isOpen() && holder() != null && !isAfterCompletion()) {
             throw new SendoffException("invalid",
                 "sendInOwnTransaction cannot run inside a transaction; call it afterwards, or use send in a read-write transaction");
