@@ -2,7 +2,6 @@
 // application's services join it. Neither has a public way to adopt a transaction.
 
 import { invalid } from "./errors.js";
-import type { Log } from "./log.js";
 
 /** Keeps `tx` current inside `scope`. The library takes the result of `scope` for that of the transaction. */
 export type Ambient = (tx: object, scope: () => Promise<void>) => Promise<void>;
@@ -30,11 +29,11 @@ const ENTRY_FILE = /(typeorm-|@nestjs-cls.)transactional.dist.(src.)?index\.js$/
 const ambients = new WeakMap<object, Ambient | undefined>();
 
 /** Finds the library that manages a pool's transactions. It looks once, when the first handler runs. */
-export function ambientOf(database: object, log: Log): Ambient | undefined {
+export function ambientOf(database: object): Ambient | undefined {
   if (!ambients.has(database)) {
     // An EntityManager can stand for its DataSource.
     const pool = ("getRepository" in database && "connection" in database ? database.connection : database) as DataSource;
-    ambients.set(database, typeormTransactional(pool, log) ?? nestjsCls(pool));
+    ambients.set(database, typeormTransactional(pool) ?? nestjsCls(pool));
   }
   return ambients.get(database);
 }
@@ -58,14 +57,13 @@ function loadedLibraries(): Library[] {
   return Object.keys(modules).filter((path) => ENTRY_FILE.test(path)).map((path) => modules[path]!.exports as Library);
 }
 
-function typeormTransactional(db: DataSource, log: Log): Ambient | undefined {
+function typeormTransactional(db: DataSource): Ambient | undefined {
   const connectionName = db["@transactional/data-source"];
   if (typeof connectionName !== "string") return undefined;
 
   const library = loadedLibraries().find((loaded) => loaded.getDataSourceByName?.(connectionName) === db);
   if (!library) {
-    log("warn", "typeorm-transactional is out of reach, so repositories write outside a handler's transaction; keep it and sendoff out of your bundle");
-    return undefined;
+    throw invalid("typeorm-transactional is out of reach, so repositories would write outside the handler's transaction; keep it and sendoff out of your bundle");
   }
 
   return (tx, scope) => {

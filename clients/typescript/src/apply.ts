@@ -52,7 +52,7 @@ export async function applyOnce(driver: Driver, { database, consumer, deliveries
     return work(tx, delivery);
   }
   async function callAsync(tx: object, delivery: Delivery): Promise<void> {
-    const ambient = ambientOf(database, supervisor.log);
+    const ambient = ambientOf(database);
     const handle = async (): Promise<void> => refuseGenerator(await call(tx, delivery));
 
     supervisor.checkRunning();

@@ -9,7 +9,7 @@ import { delivery } from "sendoff/testing";
 import type { DataSource, EntityManager } from "typeorm";
 import { client, type Driver } from "./drivers.ts";
 import { isFull, until } from "./support.ts";
-import { recordingLogger, shop } from "./worker-support.ts";
+import { shop } from "./worker-support.ts";
 
 interface Library {
   /** What `@Transactional()` does. */
@@ -140,14 +140,11 @@ describe("ambient transactions", { skip: !isFull && "runs in ./test full" }, () 
     });
   }
 
-  test("a bundled typeorm-transactional gets one warning", async (t) => {
+  test("with a bundled typeorm-transactional, no handler runs", async (t) => {
     const state = await shop(t, typeorm);
-    const { logger, lines } = recordingLogger();
     Object.assign(state.client.pool, { "@transactional/data-source": "bundled" });
 
-    await state.send({ topic: "t" }, { topic: "t" });
-    await state.worker({ logger }).subscribe("s", "t", () => {}).drain();
-    assert.equal(lines.length, 1);
-    assert.match(String(lines[0]["message"]), /out of your bundle/);
+    await state.send({ topic: "t" });
+    await assert.rejects(state.worker().subscribe("s", "t", () => assert.fail()).drain(), /out of your bundle/);
   });
 });

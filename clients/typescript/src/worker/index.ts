@@ -145,8 +145,9 @@ interface Run {
  * `context.transaction`, webhooks and `drain`.
  *
  * Set the library up before the first handler runs, and give Sendoff the same pool object. Sendoff finds the library
- * among the modules that Node.js has loaded, so keep both out of a bundle. Otherwise those writes commit by themselves.
- * Sendoff warns of a bundled typeorm-transactional, but cannot detect a bundled `@nestjs-cls/transactional`.
+ * among the modules that Node.js has loaded, so keep both out of a bundle. With a bundled typeorm-transactional, each
+ * attempt fails before the handler runs. Sendoff cannot detect a bundled `@nestjs-cls/transactional`, whose writes then
+ * commit by themselves.
  *
  * ## SQLite
  *
