@@ -243,6 +243,15 @@ pub trait Claimed: Send {
         None
     }
 
+    /// The first ready row up to the seq `after` that one of these rows could overtake. Only a store that
+    /// [hides stalled senders](super::OutboxStore::hides_stalled_senders) has to look.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn passed_row(&mut self, _after: i64, _is_total_order: bool) -> Result<Option<i64>> {
+        Ok(None)
+    }
+
     /// Adds failed publishes to their rows' histories before the rows are marked, like
     /// [`super::OutboxStore::record_failures`].
     ///

@@ -171,6 +171,22 @@ pub trait OutboxStore: fmt::Debug + Send + Sync + 'static {
         Ok(Vec::new())
     }
 
+    /// Whether a sender can reserve a seq, and write its row much later, without holding back the
+    /// [`Horizon`]. The relay then calls [`Self::passed_rows`] after its fetches.
+    fn hides_stalled_senders(&self) -> bool {
+        false
+    }
+
+    /// Searches each lane up to its `after` for ready rows that are not `known`. For each lane that has
+    /// one, returns the cursor just below the first.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn passed_rows(&self, lanes: &[LaneCursor], known: &[i64]) -> Result<Vec<LaneCursor>> {
+        let _ = (lanes, known);
+        Ok(Vec::new())
+    }
+
     /// The lasting locks that keep workers from deliveries. A lock without a [`Stall::subscriber`]
     /// blocks every subscriber. Confirming a lock takes a few seconds, and the result may be as old.
     ///

@@ -93,6 +93,14 @@ impl OutboxStore for WatchedStore {
         self.inner.still_open(ids).await
     }
 
+    fn hides_stalled_senders(&self) -> bool {
+        self.inner.hides_stalled_senders()
+    }
+
+    async fn passed_rows(&self, lanes: &[LaneCursor], known: &[i64]) -> Result<Vec<LaneCursor>> {
+        self.inner.passed_rows(lanes, known).await
+    }
+
     async fn is_idle(&self, lanes: &[LaneCursor], within: Duration) -> Result<bool> {
         self.inner.is_idle(lanes, within).await
     }

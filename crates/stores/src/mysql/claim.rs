@@ -1,5 +1,6 @@
 //! Row-lock mode: each claim is a transaction that locks its rows.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -7,15 +8,15 @@ use sendoff_core::lane::Lane;
 use sendoff_core::store::delivery::{DeliveryStore, Subscribers};
 use sendoff_core::store::{
     ActionRequest, Backlog, ClaimRequest, ClaimResult, ClaimStore, Claimed, ClaimedRow, Excluded,
-    Mark, Marked, OutboxAdmin, OutboxStore, Outcome, PauseFilter, ProgressCheck, PublishFailure,
-    PublishResult, Stats, clean_error,
+    LaneCursor, Mark, Marked, OutboxAdmin, OutboxStore, Outcome, PauseFilter, ProgressCheck,
+    PublishFailure, PublishResult, Stats, clean_error,
 };
 use sendoff_core::{ErrorKind, Message, PublishError, Result};
 
 use super::connection::{Connection, last};
 use super::executor::Row;
 use super::store::MySqlStore;
-use super::{fetch, history, pause, settle, sql, stall};
+use super::{fetch, history, pause, settle, sql, stall, uncommitted};
 use crate::sql::outbox::ANY_SUBSCRIBER;
 
 const CLAIMING: &str = "claiming messages";
@@ -28,6 +29,8 @@ const PAGE_ROWS: usize = 2_000;
 struct MySqlClaim {
     connection: Connection,
     rows: Vec<ClaimedRow>,
+    /// The lanes of those rows that have a key.
+    keyed_lanes: BTreeSet<Lane>,
 }
 
 #[async_trait]
@@ -59,8 +62,10 @@ impl ClaimStore for MySqlStore {
         if locked.is_empty() {
             return connection.rollback().await.map(|()| None);
         }
+        let mut keyed_lanes = BTreeSet::new();
         let claimed = |row| {
             let row = fetch::decode(row, false, now);
+            keyed_lanes.extend(row.key.is_some().then_some(row.lane));
             let (attempts, age) = (Some(row.attempts), Some(row.age));
             ClaimedRow { seq: row.seq, key: row.key, attempts, age, content: row.content }
         };
@@ -71,7 +76,7 @@ impl ClaimStore for MySqlStore {
             return connection.rollback().await.and(Err(Subscribers::need_lanes()));
         }
         let rows = rows.rows.into_iter().map(claimed).collect();
-        Ok(Some(Box::new(MySqlClaim { connection, rows })))
+        Ok(Some(Box::new(MySqlClaim { connection, rows, keyed_lanes })))
     }
 
     async fn low_watermark(&self, after: i64, up_to: i64) -> Result<Option<i64>> {
@@ -188,6 +193,18 @@ impl Claimed for MySqlClaim {
 
     fn row_name(&self, seq: i64) -> Option<String> {
         Some(seq.to_string())
+    }
+
+    async fn passed_row(&mut self, after: i64, is_total_order: bool) -> Result<Option<i64>> {
+        let lanes =
+            (0..64).map(Lane).filter(|lane| is_total_order || self.keyed_lanes.contains(lane));
+        let lanes = Vec::from_iter(lanes.map(|lane| LaneCursor { lane, after }));
+        if after <= 0 || lanes.is_empty() {
+            return Ok(None);
+        }
+
+        let below = uncommitted::passed(&mut self.connection, &lanes, &[]).await?;
+        Ok(below.iter().map(|from| from.after + 1).min())
     }
 
     async fn record_failures(&mut self, failures: &[PublishFailure]) -> Result<()> {

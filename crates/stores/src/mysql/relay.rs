@@ -49,6 +49,15 @@ impl OutboxStore for MySqlStore {
         uncommitted::still_open(self, ids).await
     }
 
+    fn hides_stalled_senders(&self) -> bool {
+        true
+    }
+
+    async fn passed_rows(&self, lanes: &[LaneCursor], known: &[i64]) -> Result<Vec<LaneCursor>> {
+        let mut connection = self.fetches.get("reading the outbox").await?;
+        uncommitted::passed(&mut connection, lanes, known).await
+    }
+
     async fn is_idle(&self, lanes: &[LaneCursor], within: Duration) -> Result<bool> {
         let query = sql::fetch::is_idle(lanes, micros(within));
         Ok(self.fetches.get("reading the outbox").await?.row(query).await?.bool(0))

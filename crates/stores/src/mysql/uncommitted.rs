@@ -1,12 +1,15 @@
 //! Finds uncommitted rows: those that a dirty read sees and a consistent read before it does not.
 //! Each row's seq stands for its sender.
+//!
+//! No read sees a row whose seq is only reserved, so [`passed`] finds that one after its commit.
 
 use std::collections::HashSet;
 
 use sendoff_core::Result;
+use sendoff_core::lane::Lane;
 use sendoff_core::store::{LaneCursor, OpenSender};
 
-use super::connection::last;
+use super::connection::{Connection, last};
 use super::sql::fetch as sql;
 use super::store::MySqlStore;
 
@@ -27,6 +30,19 @@ pub(super) async fn open(
 pub(super) async fn still_open(store: &MySqlStore, ids: &[u64]) -> Result<Vec<u64>> {
     let seqs = find(store, &sql::with_seqs(ids)).await?.unwrap_or_default();
     Ok(seqs.into_iter().map(i64::cast_unsigned).collect())
+}
+
+/// See [`sendoff_core::store::OutboxStore::passed_rows`].
+pub(super) async fn passed(
+    connection: &mut Connection,
+    lanes: &[LaneCursor],
+    known: &[i64],
+) -> Result<Vec<LaneCursor>> {
+    let rows = connection.rows(sql::passed(lanes, known)).await?;
+    Ok(rows
+        .iter()
+        .map(|row| LaneCursor { lane: Lane(row.number(0)), after: row.integer(1) - 1 })
+        .collect())
 }
 
 async fn find(store: &MySqlStore, rows: &str) -> Result<Option<Vec<i64>>> {

@@ -21,4 +21,5 @@ mod renewals;
 mod sends;
 mod server;
 mod set_back;
+mod stalled_sends;
 mod trigger;

@@ -85,7 +85,7 @@ impl Cycle {
         let mut excluded = lock(&self.pacing).turns.as_mut().map(Turns::plan).unwrap_or_default();
         excluded.is_total_order = self.delivery.hold == Hold::All;
         excluded.add_handovers(&lock(&self.pacing).handovers);
-        let request = ClaimRequest {
+        let mut request = ClaimRequest {
             relay: self.id.clone(),
             target: Some(self.delivery.routes.shown_all()),
             target_name: self.target_name.clone(),
@@ -94,17 +94,27 @@ impl Cycle {
             bytes_max: self.bytes_max,
             lasts: self.delivery.timeout * 2,
         };
-        // Always asked, because a store without row locks hands rows over during a claim.
-        match self.delivery.store.claim_except(&request, &excluded).await? {
-            Some(claimed) if excluded.is_everything() => self.release(claimed).await.map(|()| None),
-            Some(claimed) => {
-                let Delivery { qualifier, routes, store, .. } = &self.delivery;
-                if qualifier.must_load(routes, claimed.rows().iter().map(|row| &row.content)) {
-                    Box::pin(qualifier.load(store.member_store())).await?;
-                }
-                Ok(Some(claimed))
+
+        let Delivery { qualifier, routes, store, .. } = &self.delivery;
+        loop {
+            // Always asked, because a store without row locks hands rows over during a claim.
+            let Some(mut claimed) = store.claim_except(&request, &excluded).await? else {
+                return Ok(None);
+            };
+            if excluded.is_everything() {
+                return self.release(claimed).await.map(|()| None);
             }
-            None => Ok(None),
+
+            if let Some(seq) = claimed.passed_row(request.after, excluded.is_total_order).await? {
+                self.release(claimed).await?;
+                request.after = seq.min(request.after) - 1;
+            } else if qualifier.must_load(routes, claimed.rows().iter().map(|row| &row.content)) {
+                // The claim may have the only connection that is free.
+                self.release(claimed).await?;
+                Box::pin(qualifier.load(store.member_store())).await?;
+            } else {
+                return Ok(Some(claimed));
+            }
         }
     }
 

@@ -15,6 +15,9 @@ const ALLOCATED: &str = "COALESCE((SELECT CAST(auto_increment AS SIGNED) - 1
 /// A relay that is at most this many seqs behind reads to the end of the table.
 const TAIL_SEQS_MAX: i64 = 16_384;
 
+/// How far [`passed`] looks back. An old snapshot keeps deleted rows in the index, and each search reads them.
+const STALL_SEQS_MAX: i64 = 1_000_000;
+
 /// The columns of a listed row.
 const ENTRY: &str = "o.seq, o.lane, o.size";
 
@@ -138,6 +141,19 @@ pub(in crate::mysql) fn first_unlisted(rows: &str, listed: impl Iterator<Item = 
         "SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED;
          SELECT MIN(seq + 0) FROM {rows} AND seq + 0 NOT IN ({})",
         list(listed.chain([0])),
+    )
+}
+
+/// Each lane and its lowest ready seq up to `after` that is not `known`.
+pub(in crate::mysql) fn passed(lanes: &[LaneCursor], known: &[i64]) -> String {
+    let range = |from: &LaneCursor| {
+        let after = from.after.saturating_sub(STALL_SEQS_MAX);
+        (LaneCursor { lane: from.lane, after }, Some(from.after))
+    };
+    format!(
+        "SELECT lane, MIN(seq + 0) FROM {} AND seq + 0 NOT IN ({}) GROUP BY lane",
+        covered(lanes.iter().map(range)),
+        list(known.iter().chain(&[0]))
     )
 }
 

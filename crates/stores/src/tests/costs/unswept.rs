@@ -58,6 +58,14 @@ impl OutboxStore for Unswept {
         self.0.look(request).await
     }
 
+    fn hides_stalled_senders(&self) -> bool {
+        self.0.hides_stalled_senders()
+    }
+
+    async fn passed_rows(&self, lanes: &[LaneCursor], known: &[i64]) -> Result<Vec<LaneCursor>> {
+        self.0.passed_rows(lanes, known).await
+    }
+
     async fn is_idle(&self, lanes: &[LaneCursor], within: Duration) -> Result<bool> {
         self.0.is_idle(lanes, within).await
     }

@@ -17,7 +17,7 @@ use crate::relay::lanes::tables::Tables;
 use crate::relay::lanes::watermark::{Fetched, NO_READY_ROWS};
 use crate::relay::report::Report;
 use crate::store::delivery::Original;
-use crate::store::{FetchResult, Reading};
+use crate::store::{FetchResult, LaneCursor, Reading};
 
 impl Fetcher {
     pub(crate) fn ended(
@@ -100,6 +100,7 @@ impl Fetcher {
         self.size.observe(result.as_ref(), done.request.bytes_max, done.took());
         let response = result?;
         self.failures = 0;
+        self.reread(&done.passed.found, tables, now);
         let is_empty = response.rows.is_empty() && !response.truncated;
         let (from, ended) = (&mut done.request.lanes, self.senders.checked(&done.check, now));
         let skipped = |seq| from.iter().any(|lane| seq < lane.after && lane.after != NO_READY_ROWS);
@@ -127,6 +128,22 @@ impl Fetcher {
         // Last, because a sender may have ended after this very fetch had read its range.
         ended.inspect(|seq| tables.lanes.reread_above(*seq));
         Ok(if is_empty && is_last { Found::Drained } else { Found::Other })
+    }
+
+    /// Reads lanes again from below the rows that fetches have passed. The current fetch's rows of
+    /// those lanes are no longer accepted.
+    fn reread(&mut self, lanes: &[LaneCursor], tables: &mut Tables, now: Instant) {
+        if lanes.is_empty() {
+            return;
+        }
+
+        for from in lanes {
+            tables.lanes.lower_floor(from.lane, from.after);
+            tables.window.rewind(from.lane, Rewind::Lane);
+        }
+        self.catch_up(tables);
+        self.want();
+        self.want_waiting(now);
     }
 
     /// Adds a fetch's rows to the window, and advances the lanes.

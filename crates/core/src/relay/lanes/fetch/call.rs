@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::passed::Passed;
 use super::senders::Check;
 use super::size::FetchSize;
 use crate::error::Result;
@@ -20,6 +21,7 @@ pub(super) struct Call {
     parts: Arc<Parts>,
     pub(super) request: FetchRequest,
     pub(super) check: Check,
+    pub(super) passed: Passed,
     /// If set, nothing is read unless the store has work within this time.
     pub(super) idle_within: Option<Duration>,
 }
@@ -27,6 +29,7 @@ pub(super) struct Call {
 pub(super) struct Completed {
     pub(super) request: FetchRequest,
     pub(super) check: Check,
+    pub(super) passed: Passed,
     pub(super) during: Range<Instant>,
     pub(super) on_boot_clock: Range<Duration>,
     /// `None` if the store was idle.
@@ -59,7 +62,13 @@ impl Call {
         let request =
             FetchRequest { reading, lanes: from, ready: true, known, ..Default::default() };
         parts.progress.looks(1);
-        Some(Self { parts: Arc::clone(parts), request, check: Check::default(), idle_within: None })
+        Some(Self {
+            parts: Arc::clone(parts),
+            request,
+            check: Check::default(),
+            passed: Passed::default(),
+            idle_within: None,
+        })
     }
 
     pub(super) fn limited(mut self, size: &FetchSize) -> Self {
@@ -73,7 +82,14 @@ impl Call {
         let result = self.read().await;
         let during = started..Instant::now();
         let on_boot_clock = since_boot..self.parts.clock.since_boot();
-        Completed { request: self.request, check: self.check, during, on_boot_clock, result }
+        Completed {
+            request: self.request,
+            check: self.check,
+            passed: self.passed,
+            during,
+            on_boot_clock,
+            result,
+        }
     }
 
     async fn read(&mut self) -> Result<Option<FetchResult>> {
@@ -86,6 +102,7 @@ impl Call {
         self.check.before_fetch(store).await?;
         let response = self.parts.subscribers.fetch(store, &self.request).await?;
         self.check.after_fetch(store).await?;
+        self.passed.search(&self.parts, &self.request, &response).await?;
         if !self.request.background {
             self.parts.prepare_sources(&response).await?;
             self.parts.subscribers.refresh(store, &self.parts.routes, &response).await?;

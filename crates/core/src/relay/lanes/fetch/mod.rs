@@ -12,6 +12,7 @@ mod buffer;
 mod call;
 mod delayed;
 mod held;
+mod passed;
 mod poll;
 mod route;
 mod scan;
@@ -29,6 +30,7 @@ use tokio::time::Instant;
 use self::call::{Call, Completed};
 use self::delayed::Joins;
 use self::held::Refilled;
+use self::passed::Passed;
 use self::poll::Schedule;
 use self::scan::Scans;
 use self::senders::Senders;
@@ -271,6 +273,7 @@ impl Fetcher {
             let overdue = lanes.overdue(&call.request.lanes, self.parts.clock.since_boot());
             call.check = self.senders.check(overdue, now);
         }
+        call.passed = Passed::new(&self.parts, &call.request, &tables.window);
         call.idle_within = is_idle.then_some(self.parts.settings.poll);
         let (request, of_each_kind) = (&mut call.request, room.free_rows_of_each_kind());
         let by_lane = self.parts.reads_by_lane();
