@@ -147,8 +147,10 @@ CREATE TABLE sendoff_inbox_quarantine (
     attempts bigint NOT NULL,
     quarantined_at bigint NOT NULL,
     requeued_at bigint,
+    line bigint,
     PRIMARY KEY (n),
     UNIQUE INDEX by_message (consumer, source, id),
+    INDEX by_line (consumer, line, n),
     INDEX requeued (consumer, requeued_at)
 );
 
@@ -291,6 +293,14 @@ CREATE TABLE sendoff_outbox_fanned_out (
     seq bigint NOT NULL,
     created_at bigint NOT NULL,
     PRIMARY KEY (seq, created_at)
+);
+
+CREATE TABLE sendoff_outbox_identity (
+    one smallint NOT NULL,
+    id varbinary(16) NOT NULL,
+    made_at bigint NOT NULL,
+    last_earlier_seq bigint NOT NULL,
+    PRIMARY KEY (one)
 );
 
 CREATE TABLE sendoff_outbox_limit (

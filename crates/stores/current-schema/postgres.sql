@@ -146,9 +146,11 @@ CREATE TABLE sendoff.inbox_quarantine (
     attempts integer NOT NULL,
     quarantined_at timestamp with time zone NOT NULL DEFAULT clock_timestamp(),
     requeued_at timestamp with time zone,
+    line bigint,
     CONSTRAINT inbox_quarantine_message UNIQUE (consumer, source, id),
     CONSTRAINT inbox_quarantine_pkey PRIMARY KEY (n)
 );
+CREATE INDEX inbox_quarantine_line ON sendoff.inbox_quarantine USING btree (consumer, line, n) WHERE line IS NOT NULL;
 CREATE INDEX inbox_quarantine_requeued ON sendoff.inbox_quarantine USING btree (consumer, n) WHERE requeued_at IS NOT NULL;
 
 CREATE TABLE sendoff.inbox_retention (
@@ -357,6 +359,16 @@ CREATE TABLE sendoff.outbox_floor (
 ) WITH (vacuum_truncate=false);
 CREATE INDEX outbox_floor_line ON sendoff.outbox_floor USING btree (line, seq) WHERE line IS NOT NULL;
 
+CREATE TABLE sendoff.outbox_identity (
+    one boolean NOT NULL DEFAULT true,
+    id text COLLATE "C" NOT NULL,
+    made_at timestamp with time zone NOT NULL,
+    last_earlier_seq bigint NOT NULL,
+    CONSTRAINT outbox_identity_one_check CHECK (one),
+    CONSTRAINT outbox_identity_pkey PRIMARY KEY (one),
+    CONSTRAINT replace_on_copy CHECK (sendoff.replace_on_copy(tableoid::regclass))
+);
+
 CREATE TABLE sendoff.outbox_limit (
     version bigint NOT NULL,
     next_at bigint NOT NULL,
@@ -551,7 +563,7 @@ CREATE OR REPLACE FUNCTION sendoff.barrier_ack(id text, member bytea, ok boolean
 AS $function$
 #variable_conflict use_variable
 DECLARE
-    l_ok       boolean := coalesce(ok, true);
+    l_ok       boolean := coalesce(ok, coalesce(error, '') = '');
     l_tenant   text := coalesce(tenant, '');
     l_channel  text := left(coalesce(channel, ''), 64);
     l_outcome  text;
@@ -560,9 +572,6 @@ DECLARE
     l_winner   jsonb;
     l_near     jsonb;
 BEGIN
-    IF ok IS NULL AND error <> '' THEN
-        RAISE WARNING 'barrier_ack: an error without ok => false counts as a success';
-    END IF;
     l_outcome := sendoff.barrier_outcome(l_ok, error, result);
     IF octet_length(l_outcome) > 8192 THEN
         RETURN jsonb_build_object('refused', 'too_large', 'detail', 'the outcome has '
@@ -2949,12 +2958,12 @@ SELECT d.seq, d.id, d.source, d.subscriber, d.sent_at, (SELECT (extract(epoch FR
 ON CONFLICT (seq) DO UPDATE SET id = excluded.id, source = excluded.source, subscriber = excluded.subscriber, sent_at = excluded.sent_at, kept_at = excluded.kept_at, result = excluded.result;
 END $function$;
 
-CREATE OR REPLACE FUNCTION sendoff.emit(topic text, key text DEFAULT NULL::text, body jsonb DEFAULT '{}'::jsonb, headers jsonb DEFAULT '{}'::jsonb, source text DEFAULT 'sql'::text, id text DEFAULT (gen_random_uuid())::text, due_at timestamp with time zone DEFAULT NULL::timestamp with time zone)
+CREATE OR REPLACE FUNCTION sendoff.emit(topic text, key text DEFAULT NULL::text, body jsonb DEFAULT '{}'::jsonb, headers jsonb DEFAULT '{}'::jsonb, source text DEFAULT 'sql'::text, id text DEFAULT ((concat(lpad(to_hex(((date_part('epoch'::text, clock_timestamp()) * (1000)::double precision))::bigint), 12, '0'::text), '7', substr((gen_random_uuid())::text, 16)))::uuid)::text, due_at timestamp with time zone DEFAULT NULL::timestamp with time zone)
  RETURNS text
  LANGUAGE sql
 RETURN sendoff.emit_bytes(topic, key, convert_to((COALESCE(body, '{}'::jsonb))::text, 'UTF8'::name), CASE WHEN ((jsonb_typeof(headers) <> 'object'::text) OR (headers @? 'strict $.keyvalue()?(@."key" like_regex "^content-type$" flag "i" && @."value".type() != "null")'::jsonpath)) THEN headers ELSE (COALESCE(headers, '{}'::jsonb) || '{"content-type": "application/json"}'::jsonb) END, source, id, due_at);
 
-CREATE OR REPLACE FUNCTION sendoff.emit_bytes(topic text, key text DEFAULT NULL::text, body bytea DEFAULT '\x'::bytea, headers jsonb DEFAULT '{}'::jsonb, source text DEFAULT 'sql'::text, id text DEFAULT (gen_random_uuid())::text, due_at timestamp with time zone DEFAULT NULL::timestamp with time zone)
+CREATE OR REPLACE FUNCTION sendoff.emit_bytes(topic text, key text DEFAULT NULL::text, body bytea DEFAULT '\x'::bytea, headers jsonb DEFAULT '{}'::jsonb, source text DEFAULT 'sql'::text, id text DEFAULT ((concat(lpad(to_hex(((date_part('epoch'::text, clock_timestamp()) * (1000)::double precision))::bigint), 12, '0'::text), '7', substr((gen_random_uuid())::text, 16)))::uuid)::text, due_at timestamp with time zone DEFAULT NULL::timestamp with time zone)
  RETURNS text
  LANGUAGE plpgsql
  SECURITY DEFINER
@@ -2971,7 +2980,10 @@ BEGIN
         AND pg_catalog.octet_length(topic OPERATOR(pg_catalog.||) source OPERATOR(pg_catalog.||) id
                                     OPERATOR(pg_catalog.||) coalesce(key, '')) OPERATOR(pg_catalog.<=) 255) IS NOT TRUE
     THEN
-        id := coalesce(id, pg_catalog.gen_random_uuid()::pg_catalog.text);
+        id := coalesce(id, pg_catalog.concat(
+            pg_catalog.lpad(pg_catalog.to_hex((pg_catalog.date_part('epoch', pg_catalog.clock_timestamp())
+                                               OPERATOR(pg_catalog.*) 1000)::pg_catalog.int8), 12, '0'),
+            '7', pg_catalog.substr(pg_catalog.gen_random_uuid()::pg_catalog.text, 16))::pg_catalog.uuid::pg_catalog.text);
         source := coalesce(source, 'sql');
         headers := coalesce(headers, '{}');
         DECLARE
@@ -3077,8 +3089,12 @@ BEGIN
     END IF;
     BEGIN
         DELETE FROM sendoff.inbox WHERE ctid = ANY (ARRAY(
-            SELECT i.ctid FROM sendoff.inbox i WHERE i.handled_at < l_before
-             ORDER BY i.handled_at LIMIT max_rows FOR UPDATE SKIP LOCKED));
+            SELECT i.ctid FROM sendoff.inbox i
+             WHERE i.handled_at < l_before
+               AND (SELECT true FROM sendoff.outbox_delivery d
+                     WHERE d.id = i.id AND d.source = i.source AND (d.subscriber = i.consumer OR d.give_up IS NOT NULL)
+                     LIMIT 1) IS NULL
+             ORDER BY i.handled_at LIMIT max_rows FOR UPDATE OF i SKIP LOCKED));
         GET DIAGNOSTICS l_deleted = ROW_COUNT;
         RETURN l_deleted;
     EXCEPTION WHEN serialization_failure THEN
@@ -3897,7 +3913,11 @@ BEGIN
                           WHERE k.published_at = u.at AND k.seq = u.seq LIMIT 1) AS k
      WHERE m.id = k.id AND m.source = k.source;
     INSERT INTO sendoff.outbox (id, source, topic, key, headers, body)
-    SELECT k.id, k.source, k.topic, k.key, k.headers, k.body
+    SELECT k.id, k.source, k.topic, k.key,
+           CASE WHEN k.source IN ('app', 'sendoff', 'sql') AND jsonb_typeof(k.headers) = 'object'
+                 AND k.created_at < (SELECT i.made_at FROM sendoff.outbox_identity i)
+                THEN k.headers || '{"sendoff-plain-source": "true"}' ELSE k.headers END,
+           k.body
       FROM unnest(chosen_at, chosen) AS u (at, seq)
      CROSS JOIN LATERAL (SELECT k.* FROM sendoff.kept k
                           WHERE k.published_at = u.at AND k.seq = u.seq LIMIT 1) AS k

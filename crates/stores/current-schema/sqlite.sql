@@ -103,9 +103,11 @@ CREATE INDEX sendoff_inbox_handled ON sendoff_inbox (handled_at);
 CREATE TRIGGER sendoff_inbox_prune AFTER INSERT ON sendoff_inbox
 BEGIN
     DELETE FROM sendoff_inbox WHERE (consumer, source, id) IN (
-        SELECT consumer, source, id FROM sendoff_inbox
+        SELECT consumer, source, id FROM sendoff_inbox i
          WHERE handled_at < min(new.handled_at, CAST((julianday('now') - 2440587.5) * 86400000000.0 AS INTEGER))
                    - (SELECT keep_for + min(keep_for, 86400000000) FROM sendoff_inbox_retention)
+           AND NOT EXISTS (SELECT 1 FROM sendoff_outbox_delivery d WHERE d.id = i.id AND d.source = i.source
+                              AND (d.subscriber = i.consumer OR d.give_up IS NOT NULL OR substr(i.consumer, 1, 9) = '_running.'))
          ORDER BY handled_at LIMIT 10);
 END;
 
@@ -132,9 +134,11 @@ CREATE TABLE sendoff_inbox_quarantine (
     error TEXT NOT NULL,
     attempts INTEGER NOT NULL,
     quarantined_at INTEGER NOT NULL,
-    requeued_at INTEGER,
+    requeued_at INTEGER, line INTEGER,
     UNIQUE (consumer, source, id)
 );
+CREATE INDEX sendoff_inbox_quarantine_line ON sendoff_inbox_quarantine (consumer, line, n)
+    WHERE line IS NOT NULL;
 CREATE INDEX sendoff_inbox_quarantine_requeued ON sendoff_inbox_quarantine (consumer, n)
     WHERE requeued_at IS NOT NULL;
 
@@ -348,6 +352,14 @@ CREATE TABLE sendoff_outbox_fanned_out (
     created_at INTEGER NOT NULL,
     PRIMARY KEY (seq, created_at)
 ) WITHOUT ROWID;
+
+CREATE TABLE sendoff_outbox_identity (
+    one              INTEGER PRIMARY KEY CHECK (one = 1),
+    id               TEXT NOT NULL,
+    made_at          INTEGER NOT NULL,
+    -- The last message that was in the outbox at that time. It may have been published without the id.
+    last_earlier_seq INTEGER NOT NULL
+);
 
 CREATE TABLE sendoff_outbox_limit (
     name       TEXT NOT NULL,
