@@ -103,6 +103,11 @@ pub(crate) async fn run(
         // Standard output is closed, but `--once` still reports through its exit code.
         return if arguments.once { Ok(answer.exit) } else { Err(Failure::Closed) };
     }
+    print_summary(&answer, configuration, format, is_stdout);
+    Ok(answer.exit)
+}
+
+fn print_summary(answer: &Answer, configuration: &Configuration, format: Format, is_stdout: bool) {
     if !is_stdout {
         format.announce(&answer.value, &answer.text);
     } else if format == Format::Text && configuration.text(&settings::LOG_FORMAT) == Some("json") {
@@ -111,7 +116,6 @@ pub(crate) async fn run(
         // Standard output carries the messages, so the summary goes to standard error.
         drop(format.answer_on_stderr(&answer.value, &answer.text));
     }
-    Ok(answer.exit)
 }
 
 /// If messages go to standard output, the summary goes to standard error, which may be a pipe.

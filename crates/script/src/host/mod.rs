@@ -35,7 +35,7 @@ use std::time::Duration;
 
 use sendoff_core::consumer::ConsumerStore;
 use sendoff_core::relay::{
-    Backoff, Progress, Readiness, RelayCounters, RelaySettings, Report, Timings,
+    Backoff, Progress, Readiness, RelayBuilder, RelayCounters, RelaySettings, Report, Timings,
 };
 use sendoff_core::step::StepStore;
 use sendoff_core::store::OutboxStore;
@@ -245,13 +245,7 @@ impl Host {
                 ));
             }
         }
-        let routes = dispatcher::routes(&handlers, time_max, outbox.reads_roots())?;
-        let mut relay = Relay::routed(Arc::clone(&outbox), routes);
-        if outbox.reads_roots() && !handlers.is_empty() {
-            let routes = dispatcher::routes(&handlers, time_max, false)?;
-            relay = relay.routes_beside_subscribers(routes);
-        }
-        let relay = relay
+        let relay = routed_relay(&outbox, &handlers, time_max)?
             .settings(relay_settings(settings, time_max, handlers.len()))
             .wake(wake.clone())
             .tasks(Arc::new(deadlines::Deadlines::new(&outbox, &steps)))
@@ -413,6 +407,20 @@ fn schedulers(settings: &HostSettings) -> (Turns, Turns) {
         young: processors.saturating_sub(1),
     };
     (Turns::new(settings.scripts_max, share), Turns::new(processors, Share::even(processors)))
+}
+
+fn routed_relay(
+    outbox: &Arc<dyn OutboxStore>,
+    handlers: &BTreeMap<String, Arc<Handler>>,
+    time_max: Duration,
+) -> Result<RelayBuilder> {
+    let routes = dispatcher::routes(handlers, time_max, outbox.reads_roots())?;
+    let relay = Relay::routed(Arc::clone(outbox), routes);
+    if !outbox.reads_roots() || handlers.is_empty() {
+        return Ok(relay);
+    }
+
+    Ok(relay.routes_beside_subscribers(dispatcher::routes(handlers, time_max, false)?))
 }
 
 fn relay_settings(settings: &HostSettings, time_max: Duration, tenants: usize) -> RelaySettings {

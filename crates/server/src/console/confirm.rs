@@ -127,10 +127,28 @@ async fn question(context: &Context) -> Result<Markup> {
 }
 
 async fn describe(context: &Context, action: &Action) -> Result<Question> {
-    let (label, subject, effect) = match action {
-        Action::Resolve(resolution, group) => {
-            return resolve(context, action, *resolution, group).await;
-        }
+    if let Action::Resolve(resolution, group) = action {
+        return resolve(context, action, *resolution, group).await;
+    }
+
+    let (label, subject, effect) = wording(context, action)?;
+    if let Action::Pause(which) = action {
+        context.service.check_pause(which).await?;
+    }
+
+    let fingerprint = fingerprint::read(context, action).await?;
+    Ok(Question {
+        label: label.to_owned(),
+        subject,
+        effect: effect.to_owned(),
+        at_most: None,
+        fingerprint,
+    })
+}
+
+/// The button's label, the action's subject and its effect.
+fn wording(context: &Context, action: &Action) -> Result<(&'static str, String, &'static str)> {
+    Ok(match action {
         Action::Resend(_) => (
             "Run the handler again",
             format!("{} for {}", context.parameter("id"), context.parameter("subscriber")),
@@ -192,19 +210,6 @@ async fn describe(context: &Context, action: &Action) -> Result<Question> {
             "An open barrier ends without a continuation. A batch's members that have not started are skipped. This cannot be undone.",
         ),
         _ => return Err(Failure::invalid("use the buttons on the overview")),
-    };
-
-    if let Action::Pause(which) = action {
-        context.service.check_pause(which).await?;
-    }
-
-    let fingerprint = fingerprint::read(context, action).await?;
-    Ok(Question {
-        label: label.to_owned(),
-        subject,
-        effect: effect.to_owned(),
-        at_most: None,
-        fingerprint,
     })
 }
 

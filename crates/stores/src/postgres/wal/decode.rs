@@ -10,7 +10,7 @@ use sendoff_core::{Error, ErrorKind, Result};
 use tokio_postgres::Row;
 
 use super::connection::{Changes, OPERATION};
-use super::logical::{Envelope, SOURCE, UNTRUSTED_SOURCE, USUAL_PREFIX};
+use super::logical::{Envelope, SOURCE};
 use super::pgoutput::{Event, parse};
 use super::project::Projection;
 use super::queue::{Change, Position};
@@ -19,6 +19,12 @@ use super::source::Source;
 use super::spill::{Payload, Record, Undecodable};
 use crate::postgres::sql::wal as sql;
 use crate::postgres::wire::Time;
+
+/// The prefix whose messages are quarantined, and not ignored, if no prefix is set.
+pub(super) const USUAL_PREFIX: &str = "sendoff";
+
+/// The source under which they are stored, which keeps their ids apart from those of real messages.
+pub(super) const UNTRUSTED_SOURCE: &str = "wal.prefix";
 
 pub(super) struct Decoder<'a> {
     source: &'a Source,

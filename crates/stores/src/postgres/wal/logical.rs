@@ -14,12 +14,6 @@ const FIELDS: [&str; 6] = ["topic", "key", "id", "source", "headers", "body"];
 /// The default source, as for the SQL send functions.
 pub(super) const SOURCE: &str = "sql";
 
-/// The prefix whose messages are quarantined, and not ignored, if no prefix is set.
-pub(super) const USUAL_PREFIX: &str = "sendoff";
-
-/// The source under which they are stored, which keeps their ids apart from those of real messages.
-pub(super) const UNTRUSTED_SOURCE: &str = "wal.prefix";
-
 pub(super) struct Envelope<'a> {
     fields: BTreeMap<String, &'a RawValue>,
     rest: &'a [u8],

@@ -8,8 +8,7 @@ use sendoff_core::Result;
 use sendoff_core::store::{Content, Row};
 
 use super::connection::OPERATION;
-use super::decode::logical;
-use super::logical::{UNTRUSTED_SOURCE, USUAL_PREFIX};
+use super::decode::{UNTRUSTED_SOURCE, USUAL_PREFIX, logical};
 use super::project::Column;
 use super::source::Source;
 use super::spill::Payload;

@@ -259,10 +259,10 @@ fn attempts_and_binary_metadata_are_recognized() {
 fn a_url_is_printed_unless_it_has_a_secret() {
     let survey = with("sent bool");
     let proposal = guess(&survey, &[]).unwrap();
-    let text = print::toml(&survey, &proposal, "mysql://root@h/d", Some("nats://hush@h/S"));
+    let text = print::toml(&survey, &proposal, "mysql://root@h/d", Some("nats://hush@h/S"), "shop");
     assert!(text.contains("\nstore = \"mysql://root@h/d\"") && !text.contains("hush"), "{text}");
     for url in ["mysql://root:hush@h/d", "mysql://root@h/d?password=hush"] {
-        assert!(!print::toml(&survey, &proposal, url, None).contains("hush"));
+        assert!(!print::toml(&survey, &proposal, url, None, "shop").contains("hush"));
     }
 }
 
@@ -441,7 +441,8 @@ fn the_file_is_toml_whatever_the_names_and_has_no_password() {
     let mut survey = with("sent bool =false");
     survey.name = "a.\"b'\n\u{202e}\\c".to_owned();
     let proposal = guess(&survey, &[]).unwrap();
-    let text = print::toml(&survey, &proposal, "postgres://u:hush@h/d", Some("amqp://u:hush@h/"));
+    let text =
+        print::toml(&survey, &proposal, "postgres://u:hush@h/d", Some("amqp://u:hush@h/"), "shop");
     let file: toml::Table = text.parse().unwrap();
     assert_eq!(file["layout"]["table"].as_str(), Some("\"a.\"\"b'\n\u{202e}\\c\""));
     assert_eq!(file.len(), 1, "{text}");
