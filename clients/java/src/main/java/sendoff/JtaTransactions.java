@@ -132,6 +132,12 @@ public final class JtaTransactions implements Transactions {
         return false;
     }
 
+    /** JTA does not show whether the caller's {@code @Transactional} rolls back after a checked exception. By default it commits. */
+    @Override
+    public void requireRollbackOnException() {
+        Check.that(currentOwn() != null, "under JTA, a checked exception could commit the admission and lose the message; use handle");
+    }
+
     @Override
     public int secondsLeft() {
         return statementSecondsMax.get();

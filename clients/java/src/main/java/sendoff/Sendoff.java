@@ -208,8 +208,7 @@ public final class Sendoff {
      * <p>Under Spring, {@code admit} requires {@code rollbackFor = Exception.class} on the innermost {@code @Transactional}, because a
      * checked exception would lose the message.
      *
-     * <p>Under JTA, use {@code handle}. After a checked exception, {@code @Transactional} would commit the admission and lose the
-     * message.
+     * <p>Under JTA, {@code admit} throws {@code invalid} outside a handler, because Sendoff cannot see that rule. Use {@code handle}.
      */
     public boolean admit(String consumer, String messageSource, Object id) {
         transactions.requireRollbackOnException();
@@ -227,7 +226,7 @@ public final class Sendoff {
      *
      * <p>Writes to a second data source cannot commit with the inbox, so give that data source a {@code Sendoff} of its own.
      * {@code handle} throws {@code no_transaction} if your method writes in a surrounding transaction of another PostgreSQL, MySQL or
-     * MariaDB data source. For other databases, it only warns.
+     * MariaDB data source. On any other database, a surrounding transaction must be read-only.
      */
     public <E extends Exception> boolean handle(String consumer, Message message, Handler<E> handler) throws E {
         var admission = new Admission(consumer, message.source(), message.id());

@@ -235,6 +235,7 @@ class JtaTest {
             jta.send(MAIL.id("inside"));
             refused("duplicate", () -> jta.send(MAIL.id("inside")));
             refused("invalid", () -> jta.sendInOwnTransaction(MAIL));
+            refused("invalid", () -> jta.admit("billing", "shop", 1));
             MANAGER.getTransaction().registerSynchronization(new Callbacks(() -> jta.send(MAIL.id("before")), () -> {
                 refused("no_transaction", () -> jta.send(MAIL));
                 jta.sendInOwnTransaction(MAIL.id("after"));

@@ -18,6 +18,7 @@ import jakarta.persistence.EntityManagerFactory;
 import java.io.File;
 import java.io.IOException;
 import java.io.InputStream;
+import java.lang.reflect.Proxy;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -25,6 +26,7 @@ import java.net.http.HttpResponse;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.sql.Connection;
+import java.sql.DatabaseMetaData;
 import java.sql.DriverManager;
 import java.sql.SQLException;
 import java.time.Duration;
@@ -548,6 +550,31 @@ abstract class Suite extends Fixture {
             shop.bill(message);
             assertTrue(elsewhere.handle("billing", message, same -> assertRows(1, "invoices")));
         });
+    }
+
+    @Test
+    void aHandlerDoesNotRunInAWritableTransactionWhoseWritesCannotBeCounted() {
+        var oracle = new DriverManagerDataSource(url) {
+            @Override
+            public Connection getConnection() throws SQLException {
+                Connection real = super.getConnection();
+                var metadata = answering(DatabaseMetaData.class, real.getMetaData(), "getDatabaseProductName", "Oracle");
+                return answering(Connection.class, real, "getMetaData", metadata);
+            }
+        };
+        var surrounding = new TransactionTemplate(new DataSourceTransactionManager(oracle));
+
+        surrounding.executeWithoutResult(status -> refused("no_transaction", () -> sendoff.handle("billing", unique(), shop::bill)));
+        assertRows(0, "invoices");
+
+        surrounding.setReadOnly(true);
+        surrounding.executeWithoutResult(status -> sendoff.handle("billing", unique(), shop::bill));
+        assertRows(1, "invoices");
+    }
+
+    private static <T> T answering(Class<T> type, T target, String name, Object answer) {
+        return type.cast(Proxy.newProxyInstance(type.getClassLoader(), new Class<?>[] {type},
+            (proxy, method, arguments) -> method.getName().equals(name) ? answer : method.invoke(target, arguments)));
     }
 
     @Test

@@ -1,14 +1,11 @@
 package sendoff.spring;
 
-import static java.lang.System.Logger.Level.WARNING;
-
 import jakarta.persistence.EntityManager;
 import java.sql.Connection;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.concurrent.atomic.AtomicBoolean;
 import javax.sql.DataSource;
 import org.springframework.jdbc.core.ConnectionCallback;
 import org.springframework.jdbc.core.JdbcTemplate;
@@ -29,7 +26,6 @@ final class OtherTransaction {
     private static final String MYSQL_WRITES = "SHOW SESSION STATUS WHERE Variable_name REGEXP '^Com_(insert|update|delete|replace|load)'";
     private static final Map<String, String> WRITE_COUNTERS = Map.of("MySQL", MYSQL_WRITES, "MariaDB", MYSQL_WRITES,
         "PostgreSQL", "SELECT coalesce(sum(n_tup_ins + n_tup_upd + n_tup_del), 0) FROM pg_stat_xact_user_tables");
-    private static final AtomicBoolean HAS_WARNED = new AtomicBoolean();
     private final JdbcTemplate jdbc;
     private final ConnectionHolder holder;
     private final List<?> writesBefore;
@@ -67,11 +63,8 @@ final class OtherTransaction {
             connection.getAutoCommit() || connection.isReadOnly() ? null : connection.getMetaData().getDatabaseProductName());
         if (product == null) return List.of();
         if (!WRITE_COUNTERS.containsKey(product)) {
-            if (!HAS_WARNED.getAndSet(true)) {
-                System.getLogger("sendoff").log(WARNING, "a handler runs inside a transaction on " + product
-                    + "; if that rolls back, the handler's writes there are lost, because the message is not handled again");
-            }
-            return List.of();
+            throw new SendoffException("no_transaction", "the handler would run inside a transaction on " + product
+                + ", whose rollback would lose its writes there; make that transaction read-only, or begin it inside the handler");
         }
         if (HAS_JPA) Jpa.entityManagers(jdbc.getDataSource()).forEach(EntityManager::flush);
         return jdbc.queryForList(WRITE_COUNTERS.get(product));
