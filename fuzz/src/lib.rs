@@ -5,6 +5,9 @@
 //! lists them. This crate's tests run each on its seeds and thousands of mutations; `fuzz/run NAME`
 //! runs one under libFuzzer.
 
+// The included modules' unit tests belong to their own crates, whose test dependencies they need.
+#![cfg(not(test))]
+
 mod amqp;
 mod barrier;
 mod constraint;

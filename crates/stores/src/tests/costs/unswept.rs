@@ -12,7 +12,8 @@ use sendoff_core::store::delivery::DeliveryStore;
 use sendoff_core::store::{
     ActionRequest, Backlog, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant,
     LeaseRequest, OpenSender, OutboxAdmin, OutboxStore, ProgressCheck, PublishFailure,
-    PublishResult, RelayId, ResumeRequest, ResumeResult, Settled, SlotStatus, Stall,
+    PublishResult, RelayHeartbeat, RelayId, ResumeRequest, ResumeResult, Settled, SlotStatus,
+    Stall,
 };
 use sendoff_core::{Message, PublishError, Result};
 
@@ -52,6 +53,10 @@ impl OutboxStore for Unswept {
 
     async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant> {
         self.0.lease(request).await
+    }
+
+    async fn heartbeats(&self) -> Result<Vec<RelayHeartbeat>> {
+        self.0.heartbeats().await
     }
 
     async fn look(&self, request: &FetchRequest) -> Result<FetchResult> {
