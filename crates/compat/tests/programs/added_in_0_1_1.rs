@@ -15,7 +15,7 @@ use sendoff::sqlite::{SqliteOptions, SqliteStore};
 use sendoff::store::{ClaimStore, OutboxAdmin, OutboxStore, PauseAdmin, TailAdmin};
 #[expect(
     unused_imports,
-    reason = "cargo-semver-checks does not see re-exports of other crates"
+    reason = "the import alone shows that these names are exported"
 )]
 use sendoff::{
     ExternalTable, StoreContext, StoreDriver, Subscriber, TableAdmin, debezium, store_drivers,

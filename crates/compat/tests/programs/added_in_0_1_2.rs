@@ -10,7 +10,7 @@ use sendoff::time::Clock;
 use sendoff::{Outbox, PublishError};
 #[expect(
     unused_imports,
-    reason = "cargo-semver-checks does not see re-exports of other crates"
+    reason = "the import alone shows that these names are exported"
 )]
 use sendoff::{
     backend::{Subscriber, Target, TargetOptions, publisher::PublishBatch, step::BarrierOperation},

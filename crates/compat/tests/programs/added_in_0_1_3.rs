@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use sendoff::consumer::HandlerError;
 #[expect(
     unused_imports,
-    reason = "cargo-semver-checks does not see re-exports of other crates"
+    reason = "the import alone shows that these names are exported"
 )]
 use sendoff::external::{HiddenCause, HiddenRows};
 use sendoff::message::{SUBSCRIBER_PREFIX, split_subscriber};

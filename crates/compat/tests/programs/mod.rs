@@ -15,7 +15,7 @@ mod settings;
 
 #[expect(
     unused_imports,
-    reason = "cargo-semver-checks does not see re-exports of other crates"
+    reason = "the import alone shows that these names are exported"
 )]
 use sendoff::{
     Consumer, EmitError, Emitting, Engine, EnvelopeSql, EnvelopeTransaction, EnvelopeValue,
