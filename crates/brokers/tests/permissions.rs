@@ -170,7 +170,8 @@ async fn on_redis_the_documented_rules_suffice_and_a_withdrawn_one_is_reported()
     Running::start(subscribe(&url("Consumer"), &options).await).until_stalled("NOPERM").await;
 }
 
-/// A server with the manual's roles as users, and `Mute`, a consumer that may not acknowledge.
+/// A server with the manual's roles as users, `Mute`, a consumer that may not acknowledge, and `Blind`,
+/// one that may not read the stream directly.
 fn nats_with_roles() -> Nats {
     const PAGE: &str = include_str!("../../../docs/relay/nats.md");
     let user = |name: &str, roles: &[&str], denied: &str| {
@@ -190,6 +191,7 @@ fn nats_with_roles() -> Nats {
         user("Consumer", &["Consumer"], "nothing"),
         user("Creator", &["Consumer", "With `create=true`"], "nothing"),
         user("Mute", &["Consumer"], "$JS.ACK.>"),
+        user("Blind", &["Consumer"], "$JS.API.STREAM.MSG.GET.>"),
     ]);
     let lines = vec![format!("authorization {{ users: {users:#} }}")];
     Nats::start_with(NatsConfig { lines }).unwrap()
@@ -233,6 +235,27 @@ async fn on_nats_a_denied_acknowledgement_and_a_deleted_stream_are_reported() {
     let admin = async_nats::jetstream::new(login.connect(server.url()).await.unwrap());
     admin.delete_stream("SHOP").await.unwrap();
     until_it_cannot_read(&consumer).await;
+}
+
+#[tokio::test]
+async fn on_nats_a_delivery_limit_is_refused_if_lost_deliveries_cannot_be_fetched() {
+    let server = nats_with_roles();
+    let url = |user: &str| format!("nats://{user}:hush@127.0.0.1:{}/SHOP", server.port());
+    let options = Options::default();
+    publish(&format!("{}?create=true", url("admin")), &options).await;
+
+    let login = async_nats::ConnectOptions::with_user_and_password("admin".into(), "hush".into());
+    let admin = async_nats::jetstream::new(login.connect(server.url()).await.unwrap());
+    let config = json!({ "durable_name": "billing", "ack_policy": "explicit", "max_deliver": 3 });
+    let request = json!({ "stream_name": "SHOP", "config": config });
+    let reply: Value =
+        admin.request("CONSUMER.DURABLE.CREATE.SHOP.billing", &request).await.unwrap();
+    assert!(reply["error"].is_null(), "{reply}");
+
+    let consumer = Running::start(subscribe(&url("Blind"), &options).await);
+    let names_the_cure = |error: &String| error.contains("STREAM.MSG.GET.SHOP");
+    consumer.until(|status| status.broker_outage.as_ref().is_some_and(names_the_cure)).await;
+    assert!(consumer.stop().await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]

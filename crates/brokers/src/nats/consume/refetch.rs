@@ -38,7 +38,6 @@ pub(super) struct Refetcher {
 struct Shared {
     checkpoints: Mutex<Option<Checkpoints>>,
     session: Mutex<Option<Session>>,
-    is_denied: AtomicBool,
     /// The consumer has asked for its last deliveries. One that loses its lease does not.
     is_finishing: AtomicBool,
 }
@@ -81,7 +80,7 @@ impl Refetcher {
         let checkpoints = lock(&self.shared.checkpoints).clone();
         let is_needed = connection.durable.config.max_deliver > 0 || self.is_active();
         let Some(checkpoints) = checkpoints else { return Ok(Vec::new()) };
-        if !is_needed || self.shared.is_denied.load(Ordering::Relaxed) {
+        if !is_needed {
             return Ok(Vec::new());
         }
 
@@ -131,7 +130,6 @@ impl Refetcher {
         connection: Option<&Connection>,
     ) -> sendoff_core::Result<()> {
         self.fetch.lock().await.shutdown().await;
-        self.shared.is_denied.store(false, Ordering::Relaxed);
         let Some(mut session) = lock(&self.shared.session).take() else { return Ok(()) };
 
         session.saver.shutdown().await;
@@ -161,8 +159,7 @@ impl Shared {
     ) -> Result<Vec<Frame>, String> {
         if self.ledger().is_none() {
             let session = Session::begin(connection, checkpoints).await?;
-            self.is_denied.store(session.is_none(), Ordering::Relaxed);
-            *lock(&self.session) = session;
+            *lock(&self.session) = Some(session);
         }
         let Some(ledger) = self.ledger() else { return Ok(Vec::new()) };
 
@@ -219,11 +216,7 @@ async fn fetch_lost(
 }
 
 impl Session {
-    /// Returns `None` if this user may not read the stream.
-    async fn begin(
-        connection: &Connection,
-        checkpoints: &Checkpoints,
-    ) -> Result<Option<Self>, String> {
+    async fn begin(connection: &Connection, checkpoints: &Checkpoints) -> Result<Self, String> {
         let store_failed = |error: sendoff_core::Error| error.to_string();
         let stream = &connection.stream.cached_info().config;
         let durable = connection.durable.name.as_str();
@@ -237,13 +230,11 @@ impl Session {
         let can_read = saved.is_some() || Stored::can_be_read(connection).await;
         let info = consumer_info(connection).await?;
         if !can_read {
-            tracing::warn!(
-                durable,
-                "a crash during a message's last delivery will lose it; allow this user to publish \
-                 to `$JS.API.STREAM.MSG.GET.{}`, or remove the durable consumer's max_deliver",
+            return Err(format!(
+                "with the durable consumer's max_deliver, a crash could lose a message; allow this \
+                 user to publish to `$JS.API.STREAM.MSG.GET.{}`, or remove max_deliver",
                 stream.name
-            );
-            return Ok(None);
+            ));
         }
 
         // Without a checkpoint, earlier messages may have been handled without this inbox.
@@ -258,7 +249,7 @@ impl Session {
         saver.spawn(checkpoint.clone().keep_saving(current));
 
         let stream_keeps_messages = stream.retention == RetentionPolicy::Limits;
-        Ok(Some(Self { ledger, checkpoint, stream_keeps_messages, saver }))
+        Ok(Self { ledger, checkpoint, stream_keeps_messages, saver })
     }
 }
 
