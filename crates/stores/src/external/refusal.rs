@@ -168,12 +168,18 @@ pub(crate) async fn is_zone_unknown(driver: &dyn Driver, terms: &Terms) -> Resul
     Ok(rows.first().is_none_or(|row| row.integer("c0") != Ok(Some(1))))
 }
 
-/// Joins the causes, and the remedies.
+/// Joins the causes, and the remedies. Several are numbered, to show which belong together.
 fn joined(refusals: &[Finding]) -> (String, String) {
-    let causes: Vec<&str> = refusals.iter().map(|one| one.found.as_str()).collect();
-    let remedies: Vec<&str> = refusals.iter().filter_map(|one| one.next.as_deref()).collect();
+    let mut causes = Vec::new();
+    let mut remedies = Vec::new();
 
-    (causes.join("; also, "), remedies.join("; also, "))
+    for (number, refusal) in (1..).zip(refusals) {
+        let label = if refusals.len() > 1 { format!("({number}) ") } else { String::new() };
+        causes.push(format!("{label}{}", refusal.found));
+        remedies.extend(refusal.next.as_ref().map(|next| format!("{label}{next}")));
+    }
+
+    (causes.join("; "), remedies.join("; "))
 }
 
 pub(crate) fn error(refusals: &[Finding]) -> Error {
