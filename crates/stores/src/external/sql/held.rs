@@ -4,8 +4,13 @@ use super::Reading;
 use crate::external::terms::Terms;
 
 impl Terms {
-    /// `None` if quarantined rows hold nothing back.
-    pub(super) fn is_unheld(&self) -> Option<String> {
+    /// `None` if quarantined rows hold nothing back. [`Reading::Key`] evaluates no expression, and
+    /// so may get none.
+    pub(super) fn is_unheld(&self, reading: Reading) -> Option<String> {
+        if reading == Reading::Key && self.key_column().is_none() {
+            return None;
+        }
+
         let holding = format!("FROM {} t WHERE {}", self.table, self.state.holding.as_ref()?);
         let key = self.value(&self.mapping.key)?;
         let text = format!("coalesce({}, '')", self.text(&key.sql));
@@ -17,17 +22,18 @@ impl Terms {
 
         Some(match key.name {
             Some(_) => format!("({is_unheld})"),
-            // An expression can fail on a row, so it is evaluated only while some key is held.
-            None => format!("(NOT EXISTS (SELECT 1 {holding}) OR {is_unheld})"),
+            // An expression can fail on a row, so it is evaluated only while some key is held, and
+            // only on pending rows. Without CASE, the planner may test the conditions in any order.
+            None => format!(
+                "(NOT EXISTS (SELECT 1 {holding}) OR CASE WHEN {} THEN {is_unheld} ELSE {} END)",
+                self.state.pending, self.syntax.yes
+            ),
         })
     }
 
-    /// The same as a filter. [`Reading::Key`] evaluates no expression, and so may get none.
+    /// The same as a filter.
     pub(crate) fn unheld(&self, reading: Reading) -> String {
-        let is_readable = reading == Reading::Message || self.key_column().is_some();
-        let condition = self.is_unheld().filter(|_| is_readable);
-
-        condition.map(|condition| format!(" AND {condition}")).unwrap_or_default()
+        self.is_unheld(reading).map(|condition| format!(" AND {condition}")).unwrap_or_default()
     }
 
     /// The message's key, unless it has none or that is an expression.

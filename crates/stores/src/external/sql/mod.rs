@@ -65,7 +65,7 @@ impl Terms {
             published_many: many.as_deref(),
             quarantine: quarantine.as_deref(),
             failed: failed.as_deref(),
-            count: Some(&self.count()),
+            count: Some(&self.count(Reading::Message)),
         };
         Statements::check(&texts, self.syntax.dialect)
     }
@@ -80,17 +80,19 @@ impl Terms {
         }
     }
 
-    fn count(&self) -> String {
+    /// With [`Reading::Key`], rows that a key's expression holds back are counted as due.
+    pub(crate) fn count(&self, reading: Reading) -> String {
         let (table, State { pending, quarantined, .. }) = (&self.table, &self.state);
         let count = |rows: &str| format!("(SELECT count(*) FROM {table} t WHERE {rows})");
         let mut sql =
             format!("SELECT {} AS pending, {} AS quarantined", count(pending), count(quarantined));
 
-        let due: Vec<String> = self.is_due().into_iter().chain(self.is_unheld()).collect();
+        let is_unheld = self.is_unheld(reading);
+        let due: Vec<String> = self.is_due().into_iter().chain(is_unheld.clone()).collect();
         if !due.is_empty() {
             sql += &format!(", {} AS due", count(&format!("{pending} AND {}", due.join(" AND "))));
         }
-        if let Some(is_unheld) = self.is_unheld() {
+        if let Some(is_unheld) = is_unheld {
             sql += &format!(", {} AS held", count(&format!("{pending} AND NOT {is_unheld}")));
         }
 
