@@ -66,14 +66,13 @@ fn by_name(mut outages: BTreeMap<String, String>, targets: &[(String, String)]) 
 /// read, because they only refine a diagnosis.
 pub(crate) async fn read(store: &Store) -> Vec<(String, String)> {
     let Ok(items) = store.items() else { return Vec::new() };
-    let recorded = items.list_items(TENANT).await.unwrap_or_default();
-    if recorded.is_empty() {
+    let activity = store.admin().activity().await.ok();
+    let live = activity.and_then(|activity| activity.relays).unwrap_or_default();
+    if live.is_empty() {
         return Vec::new();
     }
 
-    let activity = store.admin().activity().await.ok();
-    let live = activity.and_then(|activity| activity.relays).unwrap_or_default();
-
+    let recorded = items.list_items(TENANT).await.unwrap_or_default();
     let current = recorded.iter().filter(|(id, _)| live.iter().any(|relay| relay.id == *id));
     let all =
         current.flat_map(|(_, value)| serde_json::from_str::<Outages>(value).unwrap_or_default());

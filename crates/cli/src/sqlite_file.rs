@@ -41,7 +41,9 @@ impl StoreUrls {
 
 /// The files that the URL can mean on this machine. `own` is the path in Sendoff's reading.
 fn plausible_paths(given: &str, own: &str, folder: &Path) -> Vec<String> {
-    let own = if own.starts_with("///") { &own[2..] } else { own };
+    // After `sqlite:`, two slashes would start a host's name.
+    let slashes = own.len() - own.trim_start_matches('/').len();
+    let own = if slashes >= 3 { &own[slashes - 1..] } else { own };
     if own.is_empty() || own.ends_with('/') || own.starts_with(":memory:") {
         return Vec::new();
     }

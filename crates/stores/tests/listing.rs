@@ -52,7 +52,7 @@ async fn ids(store: &Store, change: impl FnOnce(&mut HandlingFilter)) -> String 
 }
 
 async fn register(store: &Store, name: &str, patterns: &[&str]) {
-    let patterns = patterns.iter().map(|pattern| pattern.parse().unwrap()).collect();
+    let patterns = patterns.iter().map(|pattern| TopicPattern::lenient(pattern).unwrap()).collect();
     store.deliveries().unwrap().register(&Subscribers::one(name, patterns), HOUR).await.unwrap();
 }
 
@@ -209,7 +209,7 @@ async fn check_patterns(store: &Store) {
         let name = format!("pattern-{index}");
         register(store, &name, &[text]).await;
 
-        let pattern: TopicPattern = text.parse().unwrap();
+        let pattern = TopicPattern::lenient(text).unwrap();
         let expected =
             Vec::from_iter(topics.into_iter().rev().filter(|topic| pattern.matches(topic)));
         let listed = ids(store, |filter| {

@@ -71,7 +71,7 @@ fn a_shared_token_stops_only_the_targets_on_different_servers_that_would_get_it(
     }
 
     configure("webhook.bearer_token");
-    let refused = folder.run(&["relay", "--once"]);
+    let refused = folder.run(&["relay", "--once", "--max-wait", "3s"]);
     let doctor = folder.run(&["doctor"]);
     for output in [refused, doctor] {
         let text = format!("{output:?}");

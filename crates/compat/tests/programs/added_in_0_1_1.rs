@@ -13,10 +13,7 @@ use sendoff::publisher::PublisherLimits;
 use sendoff::server::{Admin, Api, Monitor};
 use sendoff::sqlite::{SqliteOptions, SqliteStore};
 use sendoff::store::{ClaimStore, OutboxAdmin, OutboxStore, PauseAdmin, TailAdmin};
-#[expect(
-    unused_imports,
-    reason = "the import alone shows that these names are exported"
-)]
+#[expect(unused_imports, reason = "the import alone shows that these names are exported")]
 use sendoff::{
     ExternalTable, StoreContext, StoreDriver, Subscriber, TableAdmin, debezium, store_drivers,
 };

@@ -8,10 +8,7 @@ use sendoff::sqlite::{SqliteOptions, SqliteStore};
 use sendoff::store::{ActionOutcome, MessageAction, MessageRef, OutboxAdmin};
 use sendoff::time::Clock;
 use sendoff::{Outbox, PublishError};
-#[expect(
-    unused_imports,
-    reason = "the import alone shows that these names are exported"
-)]
+#[expect(unused_imports, reason = "the import alone shows that these names are exported")]
 use sendoff::{
     backend::{Subscriber, Target, TargetOptions, publisher::PublishBatch, step::BarrierOperation},
     relay::RelayCounters,

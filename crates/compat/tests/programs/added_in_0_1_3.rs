@@ -4,10 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff::consumer::HandlerError;
-#[expect(
-    unused_imports,
-    reason = "the import alone shows that these names are exported"
-)]
+#[expect(unused_imports, reason = "the import alone shows that these names are exported")]
 use sendoff::external::{HiddenCause, HiddenRows};
 use sendoff::message::{SUBSCRIBER_PREFIX, split_subscriber};
 use sendoff::step::ItemAdmin;

@@ -13,10 +13,7 @@ mod admin_traits;
 mod own_backends;
 mod settings;
 
-#[expect(
-    unused_imports,
-    reason = "the import alone shows that these names are exported"
-)]
+#[expect(unused_imports, reason = "the import alone shows that these names are exported")]
 use sendoff::{
     Consumer, EmitError, Emitting, Engine, EnvelopeSql, EnvelopeTransaction, EnvelopeValue,
     EnvelopesIn, Error, ErrorKind, Headers, Inbox, Layout, Limits, Mapping, Message, Outbox,

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use sendoff_core::Result;
 use sendoff_core::barrier::members::{awaited_answer, retry};
 use sendoff_core::barrier::{self, BarrierId, Counting, Plan, Policy, Reason, RefusalCode};
 use sendoff_core::store::delivery::{BatchAction, Cancellation, Change};
 use sendoff_core::time::{Clock, Timestamp};
+use sendoff_core::{ErrorKind, Result};
 
 use super::batch::member;
 use super::batch_model::quarantine;
@@ -104,14 +104,14 @@ pub async fn finished_children_last_as_long_as_their_parent<S: Subject>() -> Res
     Ok(())
 }
 
-/// After the horizon, another batch can use the id of a quarantined member.
-pub async fn an_earlier_message_with_its_id_does_not_hold_a_member<S: Subject>() -> Result<()> {
+/// Even after the horizon, a requeue of the member would be taken for a repeat of a new message.
+pub async fn the_id_of_a_quarantined_member_stays_in_use<S: Subject>() -> Result<()> {
     let (subject, client) = start::<S>().await?;
     client.ended_by_failure("monday", &["1"]).await?;
     if subject.age(HOUR * 48).await {
         client.store.outbox().sweep(1_000).await?;
-        client.batch("wednesday", &["1"]).await?;
-        assert_eq!(client.complete_all().await?, ["wednesday"]);
+        let again = client.batch("wednesday", &["1"]).await;
+        assert_eq!(again.map_err(|error| error.kind()), Err(ErrorKind::Duplicate));
     }
     Ok(())
 }

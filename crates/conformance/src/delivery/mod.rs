@@ -77,7 +77,7 @@ macro_rules! delivery_suite {
             batch_life {
                 a_batch_lasts_as_long_as_its_delayed_members
                 finished_children_last_as_long_as_their_parent
-                an_earlier_message_with_its_id_does_not_hold_a_member
+                the_id_of_a_quarantined_member_stays_in_use
                 a_retry_leads_to_a_second_continuation
                 a_retry_reaches_a_failed_child
                 a_new_child_of_a_cancelled_batch_runs_no_member

@@ -61,7 +61,8 @@ pub use port::{BrokerBacklog, Delivery, DeliveryContent, Outstanding, Receipt, S
 pub use progress::{ConsumerProgress, ConsumerStatus};
 pub use requeued::UNDECODABLE_PREFIX;
 pub use settings::{ConsumerSettings, KeyOrder};
-pub(crate) use sink::{BulkStep, NoSubscriber, Sink};
+pub(crate) use sink::{BulkStep, Sink};
+pub(crate) use step::NoSubscriber;
 pub use step::{DeliveryClaim, Handled, HandlerError, Handling, Step, StepError};
 pub(crate) use timeout::{ENDS_WITHIN, run_within};
 

@@ -1,7 +1,6 @@
 //! Where a consumer's messages go: to a handler one by one, or into a worker's deliveries in bulk.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -32,21 +31,6 @@ pub(crate) trait BulkStep: Send + Sync + 'static {
     /// Closes until it has confirmed that there is room.
     fn recheck(&self);
 }
-
-/// Why a bulk step has a message quarantined as `no_route`.
-#[derive(Debug)]
-pub(crate) struct NoSubscriber;
-
-impl fmt::Display for NoSubscriber {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(
-            "no subscriber of the queue takes its topic; add the topic and requeue the message, \
-             or add other_topics=drop to the broker's URL",
-        )
-    }
-}
-
-impl std::error::Error for NoSubscriber {}
 
 #[derive(Clone)]
 pub(crate) enum Sink {

@@ -10,7 +10,6 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
 use super::isolation::Isolation;
-use super::sink::NoSubscriber;
 use crate::error::{Error, ErrorKind};
 use crate::inbox::ConsumerName;
 use crate::message::Message;
@@ -376,3 +375,18 @@ impl StdError for Undecodable {
         Some(&self.0)
     }
 }
+
+/// Why a bulk step has a message quarantined as `no_route`.
+#[derive(Debug)]
+pub(crate) struct NoSubscriber;
+
+impl fmt::Display for NoSubscriber {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(
+            "no subscriber of the queue takes its topic; add the topic and requeue the message, \
+             or add other_topics=drop to the broker's URL",
+        )
+    }
+}
+
+impl StdError for NoSubscriber {}

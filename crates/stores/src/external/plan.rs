@@ -2,16 +2,32 @@
 
 use std::sync::Arc;
 
+use sendoff_core::store::ReadRow;
 use sendoff_core::{Error, Result};
 
 use super::catalog::{ColumnDescription, TableDescription};
-use super::layout::Kind;
+use super::layout::{Kind, Layout};
 use super::refusal;
+use super::syntax::Syntax;
 use super::table::{Driver, Plan, Table, is_transient};
 use super::terms::Terms;
 use super::time::TimeFormat;
 
 const READING: &str = "reading the table's definition";
+
+impl Table {
+    pub(crate) fn of_layout(
+        layout: &Layout,
+        reader: impl ReadRow,
+        syntax: &'static Syntax,
+    ) -> Result<Self> {
+        let terms = Terms::new(syntax, layout, TableDescription::default(), None);
+        let refusals = refusal::of_definition(&terms);
+
+        let plan = Plan::of(terms, false, refusals)?;
+        Ok(Self::new(Arc::new(plan), Box::new(reader), syntax))
+    }
+}
 
 /// The plan, unless the catalog has yet to be read for it.
 pub(crate) fn known(table: &Table) -> Option<Arc<Plan>> {
@@ -56,11 +72,10 @@ pub(crate) async fn load(driver: &dyn Driver) -> Result<Arc<Plan>> {
         terms = Terms::new(table.syntax, layout, terms.description, observed);
     }
 
-    let refusals = Box::pin(refusal::of_queries(driver, &terms)).await?;
-    let mut plan = Plan::of(terms, is_provisional)?;
-    plan.refusals.extend(refusals);
+    let mut refusals = refusal::of_definition(&terms);
+    refusals.extend(Box::pin(refusal::of_queries(driver, &terms)).await?);
 
-    let plan = Arc::new(plan);
+    let plan = Arc::new(Plan::of(terms, is_provisional, refusals)?);
     *table.bound() = Some(Arc::clone(&plan));
     Ok(plan)
 }

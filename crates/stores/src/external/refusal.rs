@@ -8,6 +8,7 @@ use sendoff_core::{Error, Result};
 use super::catalog::ValueKind;
 use super::layout::{Layout, Sharing, is_uuid};
 use super::named_sql::Dialect;
+use super::sql;
 use super::table::{Driver, Plan, VERIFYING, is_transient};
 use super::terms::Terms;
 
@@ -164,7 +165,7 @@ pub(crate) async fn is_zone_unknown(driver: &dyn Driver, terms: &Terms) -> Resul
     }
 
     let is_known = driver.is_zone_of_url_known().unwrap_or_else(|| terms.syntax.is_utc.to_owned());
-    let rows = driver.ask(VERIFYING, &format!("SELECT {is_known} AS c0"), Vec::new()).await?;
+    let rows = driver.ask(VERIFYING, &sql::select(&is_known), Vec::new()).await?;
     Ok(rows.first().is_none_or(|row| row.integer("c0") != Ok(Some(1))))
 }
 

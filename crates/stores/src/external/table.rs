@@ -7,11 +7,9 @@ use async_trait::async_trait;
 use sendoff_core::store::{Cell, ClaimRequest, Claimed, ExternalRow, Finding, ReadRow};
 use sendoff_core::{Error, ErrorKind, Result};
 
-use super::catalog::TableDescription;
 use super::engine::{Engine, Statements};
 use super::layout::Layout;
 use super::named_sql::{NamedSql, Params};
-use super::refusal;
 use super::syntax::Syntax;
 use super::terms::Terms;
 use super::unmarked::Unmarked;
@@ -113,9 +111,8 @@ pub(crate) fn is_transient(error: &Error) -> bool {
 }
 
 impl Plan {
-    pub(crate) fn of(terms: Terms, is_provisional: bool) -> Result<Self> {
+    pub(crate) fn of(terms: Terms, is_provisional: bool, refusals: Vec<Finding>) -> Result<Self> {
         let statements = Arc::new(terms.statements()?);
-        let refusals = refusal::of_definition(&terms);
 
         Ok(Self { statements, terms: Some(terms), is_provisional, refusals })
     }
@@ -133,16 +130,11 @@ impl Table {
         Ok(Self::new(plan, Box::new(reader), syntax))
     }
 
-    pub(crate) fn of_layout(
-        layout: &Layout,
-        reader: impl ReadRow,
+    pub(super) fn new(
+        unbound: Arc<Plan>,
+        reader: Box<dyn ReadRow>,
         syntax: &'static Syntax,
-    ) -> Result<Self> {
-        let plan = Plan::of(Terms::new(syntax, layout, TableDescription::default(), None), false)?;
-        Ok(Self::new(Arc::new(plan), Box::new(reader), syntax))
-    }
-
-    fn new(unbound: Arc<Plan>, reader: Box<dyn ReadRow>, syntax: &'static Syntax) -> Self {
+    ) -> Self {
         Self {
             statements: Arc::clone(&unbound.statements),
             reader,

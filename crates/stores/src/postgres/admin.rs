@@ -6,7 +6,6 @@ use sendoff_core::store::{
     MessageFilter, MessagePage, MessageRef, MessageStatus, OutboxAdmin, Place, QuarantineGroup,
     QuarantinedMessage, RepairResult, Schema, Stats, Which,
 };
-use sendoff_core::time::Timestamp;
 use sendoff_core::{Message, Result};
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
@@ -15,7 +14,7 @@ use super::insert::{Destination, insert_all, insert_one};
 use super::pool::Checkout;
 use super::statement::{Prepared, Whole};
 use super::store::PostgresStore;
-use super::wire::{Time, fields};
+use super::wire::{fields, time};
 use super::{schema, sql};
 use crate::sql::{admin as decode, browse};
 
@@ -255,10 +254,6 @@ fn chosen(which: &Which) -> (Option<&str>, Option<&str>, Option<&'static str>) {
 
 pub(super) fn count(row: &Row, column: usize) -> u64 {
     u64::try_from(row.get::<_, i64>(column)).unwrap_or(0)
-}
-
-pub(super) fn time(row: &Row, column: usize) -> Option<Timestamp> {
-    row.get::<_, Option<Time>>(column).map(|Time(time)| time)
 }
 
 pub(super) fn stats(row: &Row) -> Stats {

@@ -11,10 +11,10 @@ use tokio_postgres::Row;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::ToSql;
 
-use super::admin::time;
 use super::fetch::lane_number;
 use super::pool::{Checkout, Pool};
 use super::sql;
+use super::wire::time;
 use crate::sql::lease::{FLOOR_LAG_MAX, WRITE_AHEAD};
 use crate::sql::time::micros;
 

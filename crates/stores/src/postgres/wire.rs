@@ -47,6 +47,10 @@ impl<'a> FromSql<'a> for Json<&'a [u8]> {
     }
 }
 
+pub(super) fn time(row: &Row, column: usize) -> Option<Timestamp> {
+    row.get::<_, Option<Time>>(column).map(|Time(time)| time)
+}
+
 /// A timestamptz. PostgreSQL's infinities map to the minimum and maximum timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Time(pub(super) Timestamp);

@@ -233,6 +233,7 @@ fn the_request_equals_the_relays_and_a_duplicate_is_the_applications_to_skip() {
     for (n, to) in [fixture.hook(), fixture.broker.clone()].iter().enumerate() {
         // An outbox takes each id once.
         let store = ["--store", &format!("sqlite:{n}.db")];
+        let send = [&send[..], &["--source", "shop"]].concat();
         for command in [&["migrate"][..], &send, &["relay", "--once", "--to", to]] {
             fixture.start(&[command, &store[..]].concat()).wait().ok();
         }

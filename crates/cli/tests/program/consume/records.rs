@@ -287,7 +287,8 @@ fn a_message_from_a_delay_queue_also_matches_its_original_routing_key() {
     host.queue("work", "nothing", &json!({})).unwrap();
 
     for topic in ["orders.placed", "work"] {
-        let parameters = "queue=work&key_header=customer&connection_timeout=60000";
+        // Each round has a database of its own.
+        let parameters = "queue=work&owner=any&key_header=customer&connection_timeout=60000";
         let fixture = Fixture::new(format!("{}?{parameters}", host.url()));
         produce(&["rabbitmq_delayed", &host.url()]);
 

@@ -30,7 +30,7 @@ fn an_echoed_secret_is_in_no_file_log_listing_or_page() {
         let listed = host.admin("/v1/messages").to_string();
         listed.contains("answered 422")
             && listed.contains("raise")
-            && host.admin("/v1/tenants").to_string().contains("Basic ***")
+            && host.admin("/v1/tenants").to_string().contains("raise:1")
     });
     let sent = partner.first("/422");
     assert!(sent.query.contains(API_KEY) && sent.query.contains("hush-token"));

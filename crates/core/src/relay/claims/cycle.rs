@@ -105,7 +105,10 @@ impl Cycle {
                 return self.release(claimed).await.map(|()| None);
             }
 
-            if let Some(seq) = claimed.passed_row(request.after, excluded.is_total_order).await? {
+            if self.delivery.hold != Hold::None
+                && let Some(seq) =
+                    claimed.passed_row(request.after, excluded.is_total_order).await?
+            {
                 self.release(claimed).await?;
                 request.after = seq.min(request.after) - 1;
             } else if qualifier.must_load(routes, claimed.rows().iter().map(|row| &row.content)) {

@@ -28,6 +28,11 @@ pub(crate) enum Reading {
     Key,
 }
 
+/// Returns the expression's value as `c0`.
+pub(crate) fn select(expression: &str) -> String {
+    format!("SELECT {expression} AS c0")
+}
+
 /// Counts the messages that removing a layout's table would lose.
 pub(crate) fn unpublished(table: &str) -> String {
     format!("SELECT count(*) FROM {table} t WHERE t.published_at IS NULL")

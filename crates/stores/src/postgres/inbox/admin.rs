@@ -16,10 +16,11 @@ use sendoff_core::{Message, Result};
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
-use crate::postgres::admin::{count, time};
+use crate::postgres::admin::count;
 use crate::postgres::sql;
 use crate::postgres::store::PostgresStore;
 use crate::postgres::wire::Json;
+use crate::postgres::wire::time;
 use crate::sql::time::micros;
 
 impl PostgresStore {

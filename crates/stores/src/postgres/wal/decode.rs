@@ -46,7 +46,11 @@ pub(super) struct Decoder<'a> {
 
 impl<'a> Decoder<'a> {
     pub(super) async fn new(source: &'a Source, facts: &Row, lsn: i64) -> Result<Self> {
-        let identity = source.writes.read(OPERATION, sql::ID_MADE_AT, &[]).await?.pop();
+        let identity = match source.writes.read(OPERATION, sql::ID_MADE_AT, &[]).await {
+            // A dry run can read another program's slot before Sendoff's schema exists.
+            Err(error) if error.kind() == ErrorKind::SchemaMissing => None,
+            rows => rows?.pop(),
+        };
         let id_made_at = identity.map_or(Timestamp::MIN, |row| row.get::<_, Time>(0).0);
 
         Ok(Self {

@@ -445,6 +445,6 @@ fn the_file_is_toml_whatever_the_names_and_has_no_password() {
         print::toml(&survey, &proposal, "postgres://u:hush@h/d", Some("amqp://u:hush@h/"), "shop");
     let file: toml::Table = text.parse().unwrap();
     assert_eq!(file["layout"]["table"].as_str(), Some("\"a.\"\"b'\n\u{202e}\\c\""));
-    assert_eq!(file.len(), 1, "{text}");
+    assert_eq!(Vec::from_iter(file.keys()), ["layout", "source"], "{text}");
     assert!(!text.contains("hush") && !text.contains('\u{202e}'), "{text}");
 }
