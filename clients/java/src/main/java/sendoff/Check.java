@@ -63,7 +63,8 @@ final class Check {
         for (String token : pattern.split("\\.")) {
             boolean isWildcard = token.equals("*") || token.equals(">");
             boolean looksLikeOne = token.matches("\\+|.*[*>].*|.*[#%]");
-            that(isWildcard || !looksLikeOne, "in a topic pattern, " + token + " is not a wildcard; write * for one token, or > for the rest");
+            that(isWildcard || !looksLikeOne,
+                "in a topic pattern, " + token + " is not a wildcard; write * for one token, or > for the rest");
         }
     }
 
