@@ -107,12 +107,13 @@ test("any text passes the pipe in both directions, and an onError that rejects i
   let seen: object | undefined;
   await worker({ onError: async () => assert.fail("on purpose") }).subscribe("s", ">", (_, { topic, key, headers, body }) => {
     seen = { topic, key, headers, body: String(body) };
-    throw new Reject(`\ud800 \0 \r ${text}${"🎪".repeat(600)}`);
+    // What the error repeats of the body would be removed.
+    throw new Reject(`\ud800 \0 \r x\u2028y\u2029z\u0085${"🎈".repeat(600)}`);
   }).start();
   await send(message);
   await left(1, "quarantined_at IS NOT NULL");
   assert.deepEqual(seen, message);
-  assert.equal(await count(db, `${deliveries} WHERE failures::json -> 0 ->> 'error' LIKE 'Reject: \ufffd%a%b%c%🎪%'`), 1);
+  assert.equal(await count(db, `${deliveries} WHERE failures::json -> 0 ->> 'error' LIKE 'Reject: \ufffd%x%y%z%🎈%'`), 1);
   assert.match(log.mock.calls[0].arguments[0], /onError failed/);
 });
 
