@@ -3,8 +3,8 @@
 from typing import Any
 
 from .._drivers import mysql_code, package_names
+from .._errors import causes, sqlstate
 
-_CAUSES_MAX = 16
 # The connection has failed, or the server is stopping, has crashed, is starting or has ended an idle session.
 _SQLSTATES = ("08", "57P01", "57P02", "57P03", "57P05")
 # The server is stopping, has killed the session, is unreachable, has gone away or has ended an idle session.
@@ -13,13 +13,7 @@ _MYSQL_CODES = (1053, 1927, 2002, 2003, 2006, 2013, 2055, 4031)
 
 def is_connection_loss(error: BaseException | None) -> bool:
     """Whether a database's driver has lost its connection, or could not get one."""
-    for _ in range(_CAUSES_MAX):
-        if not isinstance(error, Exception):
-            break
-        if _reports_loss(error):
-            return True
-        error = error.__cause__
-    return False
+    return any(_reports_loss(cause) for cause in causes(error))
 
 
 def _reports_loss(error: Exception) -> bool:
@@ -31,10 +25,7 @@ def _reports_loss(error: Exception) -> bool:
     if not packages & {"psycopg", "psycopg2", "pg8000", "asyncpg"}:
         return False
 
-    match error.args:
-        case [{"C": str(pg8000_code)}]:
-            return pg8000_code.startswith(_SQLSTATES)
-    if code := getattr(error, "sqlstate", None) or getattr(error, "pgcode", None):
+    if code := sqlstate(error):
         return str(code).startswith(_SQLSTATES)
 
     # The server has sent no error, so this one is the driver's own.
