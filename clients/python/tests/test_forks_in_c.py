@@ -8,30 +8,22 @@ import pytest
 from processes import running
 
 PROGRAM = """
-import contextlib, ctypes, datetime, os, signal, sys, threading, time, traceback
+import contextlib, datetime, os, signal, sys, threading, traceback
+
+# This stands in for such a fork. After a real one, CPython itself sometimes crashes if the child starts a thread.
+os.register_at_fork = lambda **_: None
+
 import conftest, sendoff
 from sendoff._drivers import database, run
 
 url, entered = sys.argv[1], threading.Event()
-# Its calls keep the interpreter's lock, so no other thread has that lock at the fork.
-libc = ctypes.PyDLL(None)
-sys.setswitchinterval(1000)
 
 def session(connect):
     with connect() as connection:
         return run(run(database(connection)).query("SELECT pg_backend_pid()"))[0][0]
 
-# A thread that waits for the interpreter's lock at the fork leaves a waiter in the child, on which CPython deadlocks.
-def let_other_threads_settle():
-    while True:
-        before = time.process_time() - time.thread_time()
-        time.sleep(0.25)
-        if time.process_time() - time.thread_time() - before < 0.0001:
-            return
-
 def in_child(function):
-    let_other_threads_settle()
-    if child := libc.fork():
+    if child := os.fork():
         assert os.waitpid(child, 0)[1] == 0
         return
     try:
@@ -112,8 +104,8 @@ worker.start()
 entered.wait()
 relay = worker._relay._child.process
 
-if not libc.fork():
-    libc.pause()
+if not os.fork():
+    signal.pause()
 worker.stop(datetime.timedelta(0))
 assert relay.returncode == 0
 """
