@@ -56,7 +56,7 @@ async fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Consumes for two seconds.
+/// Consumes the three orders.
 async fn consume(
     nats: &str,
     durable: &str,
@@ -70,6 +70,15 @@ async fn consume(
     let settings = ConsumerSettings::default();
     let consumer =
         Consumer::new(&billing, subscription, store.clone(), Arc::clone(steps), settings)?;
-    // A real service would wait for SIGTERM here.
-    Ok(consumer.run(tokio::time::sleep(Duration::from_secs(2))).await?)
+
+    // A real service would wait for SIGTERM instead.
+    let progress = consumer.progress();
+    let has_all = async {
+        while let ConsumerCounters { handled, repeats, .. } = progress.status().counters
+            && handled + repeats < 3
+        {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    Ok(consumer.run(has_all).await?)
 }
