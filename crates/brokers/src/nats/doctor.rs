@@ -85,7 +85,13 @@ fn uninspected(address: &NatsAddress, error: &ApiError) -> Finding {
     } else {
         "check JetStream's health; behind a leaf node, check `domain` in the URL".to_owned()
     };
-    Finding::warning("stream", found, next)
+
+    // A relay that must ask what the stream stores publishes nothing meanwhile.
+    if address.checks_durability() {
+        Finding::failure("stream", found, next)
+    } else {
+        Finding::warning("stream", found, next)
+    }
 }
 
 fn writable(name: &str, config: &Config) -> Finding {

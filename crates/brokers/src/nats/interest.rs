@@ -24,12 +24,14 @@ const ACCEPT_LOSS: &str = "add `check_durability=false` to the URL";
 /// Which subjects a stream stores.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Stored {
-    /// Its retention does not depend on consumers, or this user may not read it.
+    /// Its retention does not depend on consumers.
     Always,
     /// Those that match a consumer's filter.
     Matching(Vec<String>),
     /// There is no such stream, or JetStream is unavailable. A publish finds the reason.
     NoStream,
+    /// This user may not publish to that subject of the API.
+    Denied(String),
     /// The server has not replied yet.
     Unknown,
 }
@@ -40,9 +42,10 @@ impl Stored {
         let subject = address.stream_api("INFO");
         let info = match runs.unless_denied(&subject, stream::info(client, address, wait)).await {
             Some(Ok(Some(info))) if info.config.retention == "interest" => info,
-            Some(Ok(Some(_))) | None => return Self::Always,
+            Some(Ok(Some(_))) => return Self::Always,
             Some(Err(error)) if error.timed_out => return Self::Unknown,
             Some(Ok(None) | Err(_)) => return Self::NoStream,
+            None => return Self::Denied(subject),
         };
         if info.state.consumer_count == 0 {
             return Self::Matching(Vec::new());
@@ -52,7 +55,7 @@ impl Stored {
         match runs.unless_denied(&subject, stream::consumer_filters(client, address, wait)).await {
             Some(Ok(filters)) => Self::Matching(filters),
             Some(Err(_)) => Self::Unknown,
-            None => Self::Matching(vec![">".to_owned()]),
+            None => Self::Denied(subject),
         }
     }
 }
@@ -87,7 +90,7 @@ impl Interest {
         *valid_until = Instant::now()
             + match stored {
                 Stored::Always => RETENTION_VALID_FOR,
-                Stored::Matching(_) | Stored::Unknown => CONSUMERS_VALID_FOR,
+                Stored::Matching(_) | Stored::Denied(_) | Stored::Unknown => CONSUMERS_VALID_FOR,
                 Stored::NoStream => Duration::ZERO,
             };
     }
@@ -120,6 +123,10 @@ impl Interest {
                      would drop the message; create a consumer, or {ACCEPT_LOSS} to accept that"
                 ),
             )),
+            Stored::Denied(request) => Err(PublishError::unreachable(format!(
+                "this user may not ask whether stream {stream} stores messages without a consumer; \
+                 allow it to publish to {request}, or {ACCEPT_LOSS} to publish without asking"
+            ))),
             Stored::Unknown => Err(PublishError::unreachable(format!(
                 "stream {stream} did not answer whether it stores messages without a consumer; \
                  check that it has a leader, or {ACCEPT_LOSS} to publish without asking"

@@ -61,3 +61,24 @@ async fn a_subject_that_no_consumer_wants_waits_unless_the_url_accepts_its_loss(
     publisher(&server.url("SUITE?check_durability=false")).publish(&unwanted).await.unwrap();
     assert_eq!(stored_and_confirmed(&server).await, (1, 2));
 }
+
+#[tokio::test]
+async fn nothing_is_published_by_a_user_who_may_not_ask_what_the_stream_stores() {
+    for request in ["$JS.API.STREAM.INFO.SUITE", "$JS.API.CONSUMER.LIST.SUITE"] {
+        let users = json!([
+            { "user": "admin", "password": "hush" },
+            { "user": "me", "password": "hush", "permissions": { "publish": { "deny": [request] } } },
+        ]);
+        let authorization = format!("authorization {{ users: {users:#} }}");
+        let server = Server::start(&[&authorization, "no_auth_user: admin"]);
+        server.create_suite(json!({ "retention": "interest" })).await;
+        add_consumer(&server, "SUITE.paid").await;
+
+        let publisher = publisher(&server.url_as("me", "hush", "SUITE"));
+        let error = publisher.publish(&message("1")).await.unwrap_err();
+
+        assert_eq!(error.class(), PublishClass::Unreachable, "{error}");
+        assert!(error.detail().contains(request), "{error}");
+        assert_eq!(stored_and_confirmed(&server).await, (0, 0));
+    }
+}

@@ -218,7 +218,7 @@ async fn without_the_option_or_the_permission_to_see_it_no_run_is_sent() {
     let blind = with_permissions("publish: { deny: [\"$JS.API.STREAM.INFO.>\"] }");
     for (server, config) in [(Server::start(&[]), json!({})), (blind, stream(false))] {
         server.create_suite(config).await;
-        let publisher = publisher(&server.url("SUITE"));
+        let publisher = publisher(&server.url("SUITE?check_durability=false"));
         publisher.publish(&message("1")).await.unwrap();
         assert_eq!(publisher.run_limits(&message("2")), None);
         assert_eq!(confirmed(&publisher, &run("a", 9)).await, 0);
