@@ -113,7 +113,7 @@ pub trait InboxAdmin: fmt::Debug + Send + Sync + 'static {
     async fn settle_requeued(&self, n: i64) -> Result<()>;
 
     /// Puts a stored entry into a line, which stands for its key. With `is_held`, it becomes [`HELD`],
-    /// and the result says whether it was found. The default keeps no lines, so keys continue.
+    /// and the result says whether it was found. The default keeps no lines.
     ///
     /// # Errors
     /// If the database fails.
@@ -125,14 +125,15 @@ pub trait InboxAdmin: fmt::Debug + Send + Sync + 'static {
     /// Returns the oldest entry of the lowest of these lines that has any.
     ///
     /// # Errors
-    /// If the database fails.
+    /// If the database fails. The default always does, so that no message overtakes a quarantined one.
     async fn first_in_line(
         &self,
         consumer: &ConsumerName,
         lines: RangeInclusive<i64>,
     ) -> Result<Option<FirstInLine>> {
         let _ = (consumer, lines);
-        Ok(None)
+        Err(Error::invalid("keeping key order", "this store cannot hold a key behind a quarantine")
+            .advice("set `consume.continue_after_quarantine`, or use a SQL database as the store"))
     }
 }
 

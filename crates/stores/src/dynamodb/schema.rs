@@ -10,6 +10,7 @@ use aws_sdk_dynamodb::types::{
 use sendoff_core::store::doctor::{Limits, judge_schema};
 use sendoff_core::store::{Doctor, Finding, Schema, SchemaState};
 use sendoff_core::{Error, ErrorKind, Result};
+use sha2::{Digest, Sha256};
 
 use super::error::{NO_TABLE, code, failed};
 use super::sql::{PARTITION, SORT, TTL};
@@ -122,6 +123,15 @@ impl DynamoDbStore {
             Err(error) if code(&error) == Some(NO_TABLE) => Ok(None),
             Err(error) => Err(failed(READING, &self.table.address, error)),
         }
+    }
+
+    /// A hash of the table's ARN, in the form of a SQL outbox's id.
+    pub(super) async fn table_id(&self) -> Result<String> {
+        let arn = self.describe().await?.and_then(|table| table.table_arn).ok_or_else(|| {
+            Error::new(ErrorKind::SchemaMissing, READING).subject(&self.table.address)
+        })?;
+
+        Ok(Sha256::digest(arn)[..8].iter().map(|byte| format!("{byte:02x}")).collect())
     }
 
     /// Compares the table with the schema that this program needs.

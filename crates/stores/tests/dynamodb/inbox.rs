@@ -171,7 +171,8 @@ async fn headers_that_exceed_an_item_are_left_out_of_the_quarantine() {
     let settings = ConsumerSettings::default();
     let consumer =
         Consumer::new(&billing(), broker.clone(), store.clone(), Arc::new(Rejecting), settings);
-    consumer.unwrap().run(until(|| async { broker.is_empty() })).await.unwrap();
+    let consumer = consumer.unwrap().continue_after_quarantine();
+    consumer.run(until(|| async { broker.is_empty() })).await.unwrap();
 
     let query = DeliveryQuery { rows_max: 10, ..DeliveryQuery::default() };
     let entries = store.quarantined_deliveries(&query).await.unwrap();
@@ -181,4 +182,35 @@ async fn headers_that_exceed_an_item_are_left_out_of_the_quarantine() {
     // The first entry's reason is `undecodable`, which does not keep it from being requeued.
     let all = WhichDelivery { consumer: None, which: Which::All };
     assert_eq!(store.requeue_deliveries(&all).await.unwrap(), 2);
+}
+
+#[tokio::test]
+async fn a_consumer_that_must_hold_keys_handles_no_message_with_a_key() {
+    use sendoff_core::consumer::{Consumer, ConsumerSettings};
+
+    use crate::fake_broker::{FakeBroker, Rejecting};
+    use crate::schedules::until;
+
+    let fixture = Fixture::new().await;
+    let store = Arc::new(fixture.open().await);
+    let broker =
+        FakeBroker::with(&[Message::builder("shop", "orders").key("ada").build().unwrap()]);
+
+    let settings = ConsumerSettings::default();
+    let consumer =
+        Consumer::new(&billing(), broker.clone(), store, Arc::new(Rejecting), settings).unwrap();
+    let progress = consumer.progress();
+    let has_refused = until(|| async { progress.status().counters.store_failures > 0 });
+
+    assert_eq!(consumer.run(has_refused).await.unwrap().quarantined, 0);
+    assert!(!broker.is_empty());
+}
+
+#[tokio::test]
+async fn each_table_owns_its_groups_under_an_id_of_its_own() {
+    let (one, other) = (Fixture::new().await, Fixture::new().await);
+    let id = one.open().await.database_id().await.unwrap().unwrap();
+
+    assert_eq!(one.open().await.database_id().await.unwrap().unwrap(), id);
+    assert_ne!(other.open().await.database_id().await.unwrap().unwrap(), id);
 }

@@ -214,6 +214,10 @@ impl InboxAdmin for DynamoDbStore {
         self.read_retention().await
     }
 
+    async fn database_id(&self) -> Result<Option<String>> {
+        self.table_id().await.map(Some)
+    }
+
     /// Existing admissions keep their expiry. Running hosts pick up the change within a minute.
     async fn set_inbox_retention(&self, keep_for: Duration) -> Result<()> {
         check_inbox_retention(keep_for)?;
