@@ -184,10 +184,10 @@ fn holds(need: &Value, database: &str) -> bool {
 
 /// What the first delivery and its retry report, and the rows at the end.
 ///
-/// After a rollback, every Rust driver lets a write commit by itself.
-fn outcomes<'a>(case: &'a Value, database: &str) -> (&'a str, &'a str, &'a Value) {
+/// Every Rust driver accepts statements after a rollback.
+fn outcomes(case: &Value) -> (&str, &str, &Value) {
     if let Some(rows) = case.get("alone") {
-        return (if database == "postgres" { "rejected" } else { "failed" }, "rejected", rows);
+        return ("rejected", "rejected", rows);
     }
     (case["first"].as_str().unwrap(), case["retry"].as_str().unwrap_or("applied"), &case["rows"])
 }
@@ -352,7 +352,7 @@ async fn run_cases(
                 query("DELETE FROM work").await;
                 continue;
             }
-            let (expected, retry, rows) = outcomes(case, database);
+            let (expected, retry, rows) = outcomes(case);
             let deliver = async |steps: &str| {
                 let message = Message::builder("shop", database)
                     .header("url", url)

@@ -161,9 +161,11 @@ where
                 finished = Err(rolled_back());
             }
         }
-        if finished.as_ref().is_err_and(may_have_gone_on) {
-            // The handler's error says more than one about a broken connection.
-            let _ = execute(&mut transaction, ADMIT, marker()).await;
+        if let Err(StepError::Handler(failure)) = &finished
+            && may_have_gone_on(failure)
+            && execute(&mut transaction, ADMIT, marker()).await.is_ok_and(|rows| rows > 0)
+        {
+            finished = Err(guard.wrote_alone(failure));
         }
         finished?;
 

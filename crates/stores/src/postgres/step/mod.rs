@@ -53,8 +53,8 @@ pub use with_deadpool::steps_by_deadpool;
 pub use with_sqlx::steps_by_sqlx;
 
 const OPERATION: &str = "handling a message";
-/// Fails with [`SqlState::NO_ACTIVE_SQL_TRANSACTION`] if each statement commits by itself.
-const PROBE: &str = "SAVEPOINT handler_probe";
+/// Fails with [`SqlState::INVALID_CURSOR_NAME`] if the handler's transaction has ended.
+const PROBE: &str = "CLOSE inbox_handler";
 
 struct Steps<H> {
     pool: Pool,
@@ -156,7 +156,7 @@ fn ended_early(cause: impl StdError + Send + Sync + 'static) -> HandlerError {
 /// Makes a failure permanent if the handler went on after its transaction had ended, since a retry
 /// would repeat those writes. `probe_state` is the code with which [`PROBE`] has failed.
 fn after_probe(error: HandlerError, probe_state: Option<&str>) -> HandlerError {
-    let has_ended = probe_state == Some(SqlState::NO_ACTIVE_SQL_TRANSACTION.code());
+    let has_ended = probe_state == Some(SqlState::INVALID_CURSOR_NAME.code());
     let is_refused_commit = error.to_string().contains("a handler must not commit");
     if !has_ended || is_refused_commit {
         return error;

@@ -77,14 +77,22 @@ impl<'a> Guard<'a> {
             self.marker
         )))
     }
+
+    /// The error of an attempt that [may have gone on](may_have_gone_on), and has lost the marker.
+    pub(crate) fn wrote_alone(&self, failure: &HandlerError) -> StepError {
+        StepError::Handler(HandlerError::permanent(format!(
+            "the handler ended its transaction, so its later writes may have committed; check them, \
+             and requeue the message or delete its inbox row for the consumer {}; it failed with: \
+             {failure}",
+            self.marker
+        )))
+    }
 }
 
 /// Whether the handler may have written after a rollback, which it has not if it passes on the error that caused one.
 ///
-/// If so, insert the marker again. It commits by itself exactly if such writes did.
-pub(crate) fn may_have_gone_on(error: &StepError) -> bool {
-    let StepError::Handler(error) = error else { return false };
-
+/// If so, insert the marker again. That succeeds only after a rollback.
+pub(crate) fn may_have_gone_on(error: &HandlerError) -> bool {
     let text = error.to_string();
     !ROLLBACK_ERRORS.iter().any(|part| text.contains(part))
 }

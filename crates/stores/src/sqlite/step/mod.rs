@@ -170,9 +170,11 @@ where
         if finished.is_ok() && execute(RENAME, &guard.restore())? == 0 {
             finished = Err(rolled_back());
         }
-        if finished.as_ref().is_err_and(may_have_gone_on) {
-            // The handler's error says more than one about a broken connection.
-            let _ = execute(ADMIT, &guard.marker());
+        if let Err(StepError::Handler(failure)) = &finished
+            && may_have_gone_on(failure)
+            && execute(ADMIT, &guard.marker()).is_ok_and(|rows| rows > 0)
+        {
+            finished = Err(guard.wrote_alone(failure));
         }
         finished?;
 

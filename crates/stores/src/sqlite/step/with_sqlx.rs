@@ -111,9 +111,11 @@ where
             finished =
                 restored.and_then(|rows| if rows == 0 { Err(rolled_back()) } else { Ok(()) });
         }
-        if finished.as_ref().is_err_and(may_have_gone_on) {
-            // The handler's error says more than one about a broken connection.
-            let _ = execute(&mut transaction, ADMIT, &guard.marker()).await;
+        if let Err(StepError::Handler(failure)) = &finished
+            && may_have_gone_on(failure)
+            && execute(&mut transaction, ADMIT, &guard.marker()).await.is_ok_and(|rows| rows > 0)
+        {
+            finished = Err(guard.wrote_alone(failure));
         }
         transaction.execute(REOPEN).await.map_err(failed)?;
         finished?;
