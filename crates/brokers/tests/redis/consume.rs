@@ -254,3 +254,18 @@ async fn a_field_can_give_another_producers_id() {
     run(&server, "XADD t 1-0 body x event 7");
     assert_eq!(seen(&take(&subscribe(&format!("{url}&id_header=event")), 1).await), [("7", 1)]);
 }
+
+/// A stream still has an entry after its acknowledgement, and a list does not.
+#[tokio::test]
+async fn only_a_list_keeps_other_topics() {
+    let server = Redis::start().unwrap();
+
+    for (parameters, keeps) in [
+        ("stream=t", false),
+        ("binding=babelqueue&queue=q", true),
+        ("binding=babelqueue&queue=q&other_topics=drop", false),
+    ] {
+        let subscription = subscribe(&format!("{}?{parameters}", server.url()));
+        assert_eq!(subscription.keeps_other_topics(), keeps, "{parameters}");
+    }
+}

@@ -290,3 +290,12 @@ async fn refused_deletes_and_extensions_are_warned_about_once_with_their_codes()
         assert_eq!(log.matches(word).count(), 1, "{log}");
     }
 }
+
+/// A worker quarantines them, because an acknowledgement deletes the only copy.
+#[tokio::test]
+async fn other_topics_are_kept_unless_the_url_drops_them() {
+    let amazon = amazon().await;
+
+    assert!(subscription(&amazon, "orders", TIMEOUT).keeps_other_topics());
+    assert!(!subscription(&amazon, "orders?other_topics=drop", TIMEOUT).keeps_other_topics());
+}

@@ -346,6 +346,21 @@ fn at_a_terminal_a_discard_skips_what_was_requeued_meanwhile() {
 }
 
 #[test]
+fn at_a_terminal_a_discard_spares_a_delivery_that_was_requeued_meanwhile() {
+    let folder = Folder::with_store();
+    let insert = "INSERT INTO sendoff_inbox_quarantine
+            (consumer, source, id, topic, headers, body, reason, error, attempts, quarantined_at)
+        VALUES ('billing', 'shop', 'first', 't', '{}', x'', 'permanent', 'refused', 1, 0)";
+    folder.database().execute(insert, []).unwrap();
+
+    let requeue = || drop(run(&folder, "quarantine requeue --inbox --all").ok());
+    let agreed = confirm(&folder, "quarantine discard --inbox --all", "y\n", requeue);
+
+    assert!(agreed.out.contains("nothing was discarded"), "{agreed:?}");
+    assert!(run(&folder, "quarantine list --inbox").ok().out.contains("first"));
+}
+
+#[test]
 fn published_messages_are_listed_and_resent_by_key() {
     on_each_with_retention(|folder| {
         run(folder, "retention --keep 1h").ok();

@@ -105,6 +105,24 @@ fn commands_in_polling_mode_say_that_emitted_messages_need_a_wal_relay() {
 }
 
 #[test]
+fn a_change_from_before_the_outboxs_id_keeps_its_source() {
+    let (folder, server) = shop("file:out.jsonl");
+    let configured = folder.read("sendoff.toml");
+    folder.write("sendoff.toml", configured.replace("source = 'shop'", "source = 'app'"));
+
+    // The upgrade falls between the two commits, so an older relay may have published the first.
+    sql(&server, "INSERT INTO outboxevent VALUES (1, 'order', 'a', 'Placed', '')");
+    sql(&server, "UPDATE sendoff.outbox_identity SET made_at = clock_timestamp()");
+    sql(&server, "INSERT INTO outboxevent VALUES (2, 'order', 'a', 'Placed', '')");
+    folder.run(&["relay", "--once"]).ok();
+
+    let id = sql(&server, "SELECT id FROM sendoff.outbox_identity");
+    let deliveries = folder.deliveries("out.jsonl");
+    assert_eq!(deliveries[0]["source"], "app");
+    assert_eq!(deliveries[1]["source"], format!("app-{id}"));
+}
+
+#[test]
 fn only_uuids_are_published_without_a_source() {
     let (folder, server) = shop("file:out.jsonl");
     let configured = folder.read("sendoff.toml");

@@ -326,33 +326,49 @@ fn items_are_replaced_deleted_and_expired_within_their_tenant() {
     });
 }
 
-#[test]
-fn a_store_with_weaker_tls_than_the_pool_gets_the_pools() {
+/// Whether a worker whose store turns TLS off asks for it anyway. `describe_pool` gets the server's URL.
+fn asks_for_tls(describe_pool: impl Fn(&mut Command, &str)) -> bool {
     const TLS_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 
-    for (store, pool, asks_for_tls) in [
-        ("sslmode=disable", "sslmode=require&sslmode=verify-full", true),
-        ("sslmode=disable", "ssl=require", true),
-        ("sslmode=disable", "sslmode=prefer", false),
+    let (folder, server) = (Folder::new(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let url = format!("postgres://shop@{}/shop", server.local_addr().unwrap());
+    let mut command = folder.command(&["worker", "--log-format", "json"]);
+    command.env("SENDOFF_STORE", format!("{url}?sslmode=disable"));
+    describe_pool(&mut command, &url);
+    let (_relay, mut input) = Process::spawn_with_input(command);
+    writeln!(input, "{}", start(&json!({}))).unwrap();
+
+    let mut connection = None;
+    server.set_nonblocking(true).unwrap();
+    until("it connects", || {
+        connection = server.accept().ok();
+        connection.is_some()
+    });
+
+    let (mut connection, _) = connection.unwrap();
+    let mut first_bytes = [0; 8];
+    connection.set_nonblocking(false).unwrap();
+    std::io::Read::read_exact(&mut connection, &mut first_bytes).unwrap();
+    first_bytes == TLS_REQUEST
+}
+
+#[test]
+fn a_store_with_weaker_tls_than_the_pool_gets_the_pools() {
+    for (pool, expected) in [
+        ("sslmode=require&sslmode=verify-full", true),
+        ("ssl=require", true),
+        ("sslmode=prefer", false),
     ] {
-        let (folder, server) = (Folder::new(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-        let url = |query| format!("postgres://shop@{}/shop?{query}", server.local_addr().unwrap());
-        let mut command = folder.command(&["worker", "--log-format", "json"]);
-        command.env("SENDOFF_STORE", url(store)).env("SENDOFF_POOL_URL", url(pool));
-        let (_relay, mut input) = Process::spawn_with_input(command);
-        writeln!(input, "{}", start(&json!({}))).unwrap();
-
-        let mut connection = None;
-        server.set_nonblocking(true).unwrap();
-        until("it connects", || {
-            connection = server.accept().ok();
-            connection.is_some()
+        let has_asked = asks_for_tls(|command, url| {
+            command.env("SENDOFF_POOL_URL", format!("{url}?{pool}"));
         });
-
-        let (mut connection, _) = connection.unwrap();
-        let mut first_bytes = [0; 8];
-        connection.set_nonblocking(false).unwrap();
-        std::io::Read::read_exact(&mut connection, &mut first_bytes).unwrap();
-        assert_eq!(first_bytes == TLS_REQUEST, asks_for_tls, "{pool}");
+        assert_eq!(has_asked, expected, "{pool}");
     }
+}
+
+#[test]
+fn a_store_gets_the_tls_mode_of_a_pool_without_a_url() {
+    assert!(asks_for_tls(|command, _| {
+        command.env("SENDOFF_POOL_TLS", "require");
+    }));
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sendoff_core::memory::MemoryPublisher;
 use sendoff_core::relay::StallDetector;
-use sendoff_core::store::{OutboxAdmin, OutboxStore, StallCause};
+use sendoff_core::store::{Ask, LeaseRequest, OutboxAdmin, OutboxStore, RelayId, StallCause};
 use sendoff_core::time::Clock;
 use sendoff_core::{Message, Relay};
 
@@ -28,4 +28,26 @@ async fn a_due_message_without_a_relay_is_a_stall_and_publishes_are_progress() {
     assert_eq!(detector.diagnose().await.unwrap(), None);
     store.send_all(&message()).await.unwrap();
     assert_eq!(store.check_progress().await.unwrap().published, Some(1));
+}
+
+/// A relay with another target stands by when it finds this.
+#[tokio::test]
+async fn a_heartbeat_names_its_relays_target() {
+    let fixture = Fixture::bare(Clock::system());
+    let store = fixture.open().await;
+    store.migrate().await.unwrap();
+
+    let request = LeaseRequest {
+        relay: RelayId::new(),
+        target: Some("scripts:tenants".to_owned()),
+        ttl: Duration::from_secs(3_600),
+        keep: Vec::new(),
+        release: Vec::new(),
+        ask: Ask::Share,
+    };
+    store.lease(&request).await.unwrap();
+
+    let heartbeats = store.heartbeats().await.unwrap();
+    let targets = Vec::from_iter(heartbeats.into_iter().map(|heartbeat| heartbeat.target));
+    assert_eq!(targets, [request.target]);
 }

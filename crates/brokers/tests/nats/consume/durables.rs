@@ -78,6 +78,24 @@ async fn the_id_can_come_from_a_header_that_nats_reserves() {
 }
 
 #[tokio::test]
+async fn only_a_stream_that_deletes_what_is_acknowledged_keeps_other_topics() {
+    for (retention, query, keeps) in [
+        ("limits", "other_topics=keep", false),
+        ("interest", "prefix=SUITE", true),
+        ("workqueue", "prefix=SUITE", true),
+        ("workqueue", "other_topics=drop", false),
+    ] {
+        let server = Server::current(&[]);
+        server.create_suite(json!({ "retention": retention })).await;
+        let subscription = subscribe(&server, "billing", query);
+
+        // It learns the retention when it connects.
+        subscription.outstanding().await.unwrap();
+        assert_eq!(subscription.keeps_other_topics(), keeps, "{retention}, {query}");
+    }
+}
+
+#[tokio::test]
 async fn a_prefix_that_matches_nothing_is_a_stall() {
     let server = teams_stream().await;
     let subscription = subscribe(&server, "billing", "prefix=odrers");

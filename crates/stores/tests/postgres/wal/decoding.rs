@@ -82,6 +82,17 @@ async fn transactional_logical_messages_are_published_among_the_rows() {
     assert_ne!(all[2].id(), all[3].id());
 }
 
+/// Any login can write one.
+#[tokio::test]
+async fn by_default_a_logical_message_is_quarantined() {
+    let shop = Shop::ready().await;
+    shop.sql(r#"SELECT pg_logical_emit_message(true, 'sendoff', '{"topic":"t"}')"#).await;
+    shop.drain().await;
+
+    assert!(shop.target.ids().is_empty());
+    assert_eq!(shop.store().quarantined(0, 10).await.unwrap().len(), 1);
+}
+
 #[tokio::test]
 async fn an_undecodable_change_is_quarantined_with_its_data_and_holds_only_its_key() {
     let mut shop = Shop::ready().await;
