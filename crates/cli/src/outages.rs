@@ -1,4 +1,4 @@
-//! Passes the errors of unavailable targets through the store, so that `status` can show them.
+//! Passes the reasons why relays do not publish through the store, so that `status` can show them.
 //!
 //! Only the process that publishes sees why a target is down, or why it may not be used.
 
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use sendoff::backend::Store;
 use sendoff::relay::Progress;
+use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -14,11 +15,17 @@ use tokio::time::{Instant, sleep};
 const TENANT: &str = "$sendoff.outages";
 /// A check reads only this process's memory.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
-const REWRITE_EVERY: Duration = Duration::from_secs(30);
-const EXPIRES_AFTER: Duration = Duration::from_secs(90);
+const REWRITE_EVERY: Duration = Duration::from_secs(5);
+/// A relay that stands by has no heartbeat, so only this shows that it has stopped.
+const EXPIRES_AFTER: Duration = Duration::from_secs(15);
 
-/// The error of each target that is down, by the target's name.
-type Outages = BTreeMap<String, String>;
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Outages {
+    /// The error of each target that is down, by the target's name.
+    pub(crate) targets: BTreeMap<String, String>,
+    /// Why a relay stands by for one with other targets.
+    pub(crate) refusal: Option<String>,
+}
 
 /// Keeps a relay's outages in the store until the result is dropped. `targets` are names and addresses.
 pub(crate) fn record(
@@ -31,12 +38,16 @@ pub(crate) fn record(
     let Ok(items) = store.items() else { return task };
 
     task.spawn(async move {
-        let mut stored = Outages::new();
+        let mut stored = Outages::default();
         let mut written_at = Instant::now();
         loop {
             sleep(CHECK_EVERY).await;
-            let outages = by_name(progress.outages(), &targets);
-            if outages == stored && (outages.is_empty() || written_at.elapsed() < REWRITE_EVERY) {
+            let outages = Outages {
+                targets: by_name(progress.outages(), &targets),
+                refusal: progress.refusal(),
+            };
+            let may_expire = outages == Outages::default();
+            if outages == stored && (may_expire || written_at.elapsed() < REWRITE_EVERY) {
                 continue;
             }
 
@@ -54,27 +65,33 @@ pub(crate) fn record(
 }
 
 /// A relay names a target by its address, and also by its name if there are several.
-fn by_name(mut outages: BTreeMap<String, String>, targets: &[(String, String)]) -> Outages {
+fn by_name(
+    mut errors: BTreeMap<String, String>,
+    targets: &[(String, String)],
+) -> BTreeMap<String, String> {
     let named = targets.iter().filter_map(|(name, address)| {
-        let error = outages.remove(address).or(outages.remove(&format!("{name} ({address})")))?;
+        let error = errors.remove(address).or(errors.remove(&format!("{name} ({address})")))?;
         Some((name.clone(), error))
     });
     named.collect()
 }
 
-/// The name and error of each target that a live relay cannot publish to. Empty if they cannot be
-/// read, because they only refine a diagnosis.
-pub(crate) async fn read(store: &Store) -> Vec<(String, String)> {
-    let Ok(items) = store.items() else { return Vec::new() };
+/// The outages of all relays. There are none if they cannot be read, because they only refine a diagnosis.
+pub(crate) async fn read(store: &Store) -> Outages {
     let activity = store.admin().activity().await.ok();
     let live = activity.and_then(|activity| activity.relays).unwrap_or_default();
-    if live.is_empty() {
-        return Vec::new();
-    }
 
-    let recorded = items.list_items(TENANT).await.unwrap_or_default();
-    let current = recorded.iter().filter(|(id, _)| live.iter().any(|relay| relay.id == *id));
-    let all =
-        current.flat_map(|(_, value)| serde_json::from_str::<Outages>(value).unwrap_or_default());
-    Vec::from_iter(all.collect::<Outages>())
+    let mut all = Outages::default();
+    let Some(items) = store.items().ok().filter(|_| !live.is_empty()) else { return all };
+
+    for (id, value) in items.list_items(TENANT).await.unwrap_or_default() {
+        let Outages { targets, refusal } = serde_json::from_str(&value).unwrap_or_default();
+
+        if live.iter().any(|relay| relay.id == id) {
+            all.targets.extend(targets);
+        } else if refusal.is_some() {
+            all.refusal = refusal;
+        }
+    }
+    all
 }

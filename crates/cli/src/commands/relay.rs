@@ -67,7 +67,7 @@ pub(crate) async fn run(
     let (shown, is_stdout) = (&target.shown, target.is_stdout);
     let relay = Runner::build(&from, &target, settings)?;
     tokio::select! {
-        checked = Box::pin(relay.check_other_relays()) => checked?,
+        checked = Box::pin(relay.check_other_relays(arguments.once)) => checked?,
         () = &mut enough => return stopped_early(arguments.once),
     }
     monitor.watch(relay.handle(), shown);

@@ -169,10 +169,12 @@ async fn counts(counted: &Counted) -> Result<(Counts, String, Conditions)> {
     let sample = Sample { inbox_quarantined, ..Sample::from(&stats) };
     let (lacks_relay, delayed) = (stats.relays == 0, sample.delayed.unwrap_or(0));
     let subscribers = subscribers::if_readable(store, COUNT_MAX).await?;
+    let outages = crate::outages::read(store).await;
     let conditions = Conditions {
         sample,
         lacks_relay,
-        outages: crate::outages::read(store).await,
+        outages: Vec::from_iter(outages.targets),
+        refusal: outages.refusal,
         subscribers,
         pauses: pauses.len(),
         ..Conditions::default()

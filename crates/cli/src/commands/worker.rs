@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use sendoff::relay::{Hold, RelaySettings, Routes};
 use sendoff::server::Monitor;
+use sendoff::server::operations::health::WORKER;
 use sendoff::{Error, Worker};
 use tokio::time::sleep;
 
@@ -100,7 +101,7 @@ async fn serve(
         targets.extend(routes.targets().map(|(name, address)| (name.into(), address.into())));
         builder = builder.routes(routes);
     }
-    let log = log::reports("worker:", log::QUARANTINE);
+    let log = log::reports(WORKER, log::QUARANTINE);
     let worker = builder.settings(relay_settings).wake(wake).report(log).build()?;
 
     let monitor = Monitor::relay(&store);
@@ -114,8 +115,10 @@ async fn serve(
         checked = Box::pin(stall::check_at_startup(detector, Some(&monitor), register)) => checked?,
         _ = application.reaches(Phase::Stopping) => return Ok(application.check().map(|()| Exit::Done)?),
     }
-    monitor.watch(&worker, "worker:");
-    let routed = targets[start.subscribers.len()..].to_vec();
+    monitor.watch(&worker, WORKER);
+    let mut routed = targets[start.subscribers.len()..].to_vec();
+    // A worker without a target reports this one as down while messages wait for another process's.
+    routed.push((WORKER.to_owned(), WORKER.to_owned()));
     let _recording =
         crate::outages::record(&store, worker.id().to_string(), worker.progress(), routed);
     let mut listener = Listener::start(configuration, &store, &monitor, &targets).await?;

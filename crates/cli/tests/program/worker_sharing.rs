@@ -1,7 +1,7 @@
 //! Workers and relays on one outbox.
 
 use sendoff_conformance::servers::{Postgres, PostgresConfig};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::program::folder::{Folder, until};
 use crate::program::stores::on_each;
@@ -135,4 +135,75 @@ fn a_look_at_the_outbox_through_stdout_takes_nothing_from_a_running_relay() {
         let look = folder.run(&["relay", "--to", "stdout:", "--once"]);
         assert!(look.code != 0 && look.err.contains("other targets: file:out.jsonl"), "{look:?}");
     });
+}
+
+#[test]
+fn a_relay_that_stands_by_shows_in_the_status_and_does_not_run_once() {
+    on_each(|folder| {
+        configure(folder, "");
+        let _relay = folder.start(&["relay", "--to", "file:out.jsonl"]);
+        until("the relay has a lease", || run(folder, "status")["relays"] == 1);
+
+        let other = ["relay", "--to", "http://127.0.0.1:1/"];
+        let once = folder.run(&[&other[..], &["--once"]].concat());
+        assert!(once.code != 0 && once.err.contains("other targets: file:out.jsonl"), "{once:?}");
+
+        let _standby = folder.start(&other);
+        until("the status names the refusal", || health(folder)["cause"] == "targets_differ");
+    });
+}
+
+fn health(folder: &Folder) -> Value {
+    folder.run(&["status", "--json"]).json()["health"].clone()
+}
+
+#[test]
+fn a_topic_that_the_workers_target_never_accepted_belongs_to_its_new_subscriber() {
+    on_each(|folder| {
+        configure(folder, "to = 'http://127.0.0.1:1/'");
+        let _old = Application::start_with(folder, &json!({ "name": "mail", "topics": ["mail"] }));
+        send(folder, "a1 a2");
+        until("the target is down", || health(folder)["cause"] == "target");
+
+        let mut new = Application::start(folder);
+        send(folder, "a3");
+
+        assert_eq!([(); 3].map(|()| new.answer("applied")), ["a1", "a2", "a3"]);
+        await_counts(folder, &[("pending", 0), ("held", 0), ("quarantined", 0)]);
+    });
+}
+
+#[test]
+fn a_waiting_message_leaves_the_outbox_once_its_topic_is_no_longer_shared() {
+    on_each(|folder| {
+        configure(folder, "to = 'file:out.jsonl'");
+        deploy(folder, &["mail"], &["orders"]);
+
+        configure(folder, "to = 'http://127.0.0.1:1/'");
+        let mut application = Application::start_with(folder, &json!({ "topics": ["orders"] }));
+        run(folder, "send --topic orders a-body");
+        application.answer("applied");
+        until("the target is down", || health(folder)["cause"] == "target");
+
+        run(folder, "subscribers remove sendoff.published");
+        await_counts(folder, &[("pending", 0), ("held", 0), ("quarantined", 0)]);
+    });
+}
+
+#[test]
+fn the_status_says_that_a_shared_topic_waits_for_a_target_that_was_removed() {
+    let folder = Folder::with_store();
+    configure(&folder, "to = 'file:out.jsonl'");
+    deploy(&folder, &["mail"], &["orders"]);
+
+    configure(&folder, "");
+    let mut application = Application::start_with(&folder, &json!({ "topics": ["orders"] }));
+    run(&folder, "send --topic orders a-body");
+    application.answer("applied");
+    until("the status names the wait", || {
+        health(&folder)["summary"] == "Messages wait for a target"
+    });
+
+    run(&folder, "subscribers remove sendoff.relay");
+    await_counts(&folder, &[("pending", 0), ("held", 0), ("quarantined", 0)]);
 }

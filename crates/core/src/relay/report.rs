@@ -204,6 +204,7 @@ macro_rules! progress {
             stall: Mutex<Option<Stall>>,
             check: Mutex<Option<(Instant, ProgressCheck)>>,
             outages: Mutex<BTreeMap<String, String>>,
+            refusal: Mutex<Option<String>>,
         }
 
         /// A snapshot of the counters: totals since the start, or gauges where marked "now".
@@ -269,6 +270,17 @@ impl Progress {
             Some(error) => outages.insert(target.to_owned(), error.detail().to_owned()),
             None => outages.remove(target),
         };
+    }
+
+    /// Why the relay publishes nothing, while one with other targets is running.
+    #[must_use]
+    pub fn refusal(&self) -> Option<String> {
+        self.0.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_refusal(&self, refusal: Option<&Error>) {
+        *self.0.refusal.lock().unwrap_or_else(PoisonError::into_inner) =
+            refusal.map(Error::to_string);
     }
 
     pub(crate) fn set_stall(&self, stall: Option<Stall>) {

@@ -97,7 +97,7 @@ impl Rival {
         self.is_script_host && self.is_running
     }
 
-    fn refusal(&self) -> Error {
+    pub(super) fn refusal(&self) -> Error {
         let RelayHeartbeat { relay, target, .. } = &self.heartbeat;
         let (what, advice) = if self.is_script_host {
             (
@@ -119,15 +119,16 @@ impl Rival {
 
 impl Relay {
     /// Refuses to start where standing by for a relay with other targets is of no use or unsafe: beside a
-    /// script host, as a script host, or with the target `stdout:`. It waits out a killed relay's lease.
+    /// script host, as a script host, with the target `stdout:`, or for a run that `is_once`. It waits out
+    /// a killed relay's lease.
     ///
     /// # Errors
     /// Database errors, and [`crate::ErrorKind::Invalid`] with the other relay's id.
     #[doc(hidden)]
-    pub async fn check_other_relays(&self) -> Result<()> {
+    pub async fn check_other_relays(&self, is_once: bool) -> Result<()> {
         let shown = self.parts.routes.shown_all();
         let own = Destinations::parse(&shown);
-        let can_stand_by = !own.has(SCRIPTS) && !own.has(STDOUT);
+        let can_stand_by = !is_once && !own.has(SCRIPTS) && !own.has(STDOUT);
 
         let mut earlier = None;
         while let Some(rival) = Rival::find(&self.parts, earlier.as_ref()).await? {

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::deadlines::Deadlines;
 use super::local_worker::LocalWorker;
@@ -16,12 +18,15 @@ use crate::publisher::{PublishError, Publisher};
 use crate::store::delivery::{
     BatchCommand, DeliveryStore, Listing, Subscribers, TargetsOf, announced,
 };
-use crate::store::{Content, FetchRequest, FetchResult, OutboxStore};
+use crate::store::{FetchRequest, FetchResult, OutboxStore};
 
 /// The address of a worker's relay that has no target.
 pub(crate) const NO_TARGET: &str = "worker:";
 
 const SHARING: &str = "sharing the outbox";
+
+/// How often a relay that finds no new rows reads the registry for the rows that wait in its memory.
+const REREAD_EVERY: Duration = Duration::from_secs(1);
 
 impl Subscribers {
     /// Checks that a lane relay may run.
@@ -50,7 +55,13 @@ pub(crate) struct Registry {
     pub(super) worker: Option<LocalWorker>,
     /// The subscribers as of the latest read of rows.
     latest: Mutex<Arc<Subscribers>>,
+    read_at: Mutex<Option<Instant>>,
     exist: AtomicBool,
+    /// A read has found other subscribers or targets than the one before.
+    has_changed: AtomicBool,
+    /// The topics that a target has accepted since the last settlement. `None` unless the relay
+    /// publishes whatever has no subscriber.
+    accepted: Mutex<Option<BTreeSet<String>>>,
     /// The store that the latest fetch announced.
     announced: Mutex<Option<Arc<dyn DeliveryStore>>>,
     deadlines: Box<Deadlines>,
@@ -66,14 +77,41 @@ impl Registry {
     }
 
     pub(super) fn get(&self) -> Option<Arc<Subscribers>> {
-        self.exist()
-            .then(|| Arc::clone(&self.latest.lock().unwrap_or_else(PoisonError::into_inner)))
+        self.exist().then(|| Arc::clone(&lock(&self.latest)))
+    }
+
+    /// The subscribers, if they have changed since the last call.
+    pub(super) fn take_change(&self) -> Option<Arc<Subscribers>> {
+        if self.has_changed.swap(false, Relaxed) { self.get() } else { None }
+    }
+
+    pub(super) fn note_accepted(&self, topic: &str) {
+        if let Some(topics) = &mut *lock(&self.accepted)
+            && !topics.contains(topic)
+        {
+            topics.insert(topic.to_owned());
+        }
+    }
+
+    /// Call it before a settlement, so that no topic's messages leave the outbox without its record.
+    pub(super) async fn record_accepted(&self, outbox: &dyn OutboxStore) -> Result<()> {
+        let Some(topics) = lock(&self.accepted).clone() else { return Ok(()) };
+
+        if let Some((all, store)) = self.get().zip(self.store(outbox))
+            && let Some(records) = all.missing_records(topics.iter().map(String::as_str))
+        {
+            store.register(&records, Duration::MAX).await?;
+        }
+
+        if let Some(accepted) = &mut *lock(&self.accepted) {
+            accepted.retain(|topic| !topics.contains(topic));
+        }
+        Ok(())
     }
 
     pub(super) fn store(&self, outbox: &dyn OutboxStore) -> Option<Arc<dyn DeliveryStore>> {
         let own = self.worker.as_ref().map(|worker| Arc::clone(&worker.deliveries));
-        own.or_else(|| outbox.subscribed())
-            .or_else(|| self.announced.lock().unwrap_or_else(PoisonError::into_inner).clone())
+        own.or_else(|| outbox.subscribed()).or_else(|| lock(&self.announced).clone())
     }
 
     /// Runs an internal task. A script host has its own wait for its tenants' deadlines.
@@ -109,7 +147,7 @@ impl Registry {
     ) -> Result<FetchResult> {
         let (result, store) = announced(outbox.look(request)).await;
         if result.is_ok() && !request.background {
-            *self.announced.lock().unwrap_or_else(PoisonError::into_inner) = store;
+            *lock(&self.announced) = store;
         }
         result
     }
@@ -120,15 +158,18 @@ impl Registry {
         outbox: &dyn OutboxStore,
         routes: &Routes,
         fetched: &FetchResult,
+        has_waiting_rows: bool,
     ) -> Result<()> {
         let Some(store) = self.store(outbox) else {
             self.exist.store(false, Relaxed);
             return Ok(());
         };
         let has_registered = self.exist();
-        if fetched.rows.is_empty() && has_registered {
+        let is_recent = lock(&self.read_at).is_some_and(|at| at.elapsed() < REREAD_EVERY);
+        if has_registered && fetched.rows.is_empty() && (!has_waiting_rows || is_recent) {
             return Ok(());
         }
+
         let mut all = store.subscribers().await?;
         all.check_lanes()?;
         for (name, topics) in self.worker.iter().flat_map(|worker| &worker.subscribers.topics) {
@@ -147,7 +188,7 @@ impl Registry {
             }
 
             if matches!(own, Listing::Unsubscribed) {
-                record_published(&*store, &mut all, fetched).await?;
+                lock(&self.accepted).get_or_insert_default();
             } else {
                 // The routes say which topics go to a target.
                 all.topics.remove(Subscribers::PUBLISHED);
@@ -155,30 +196,17 @@ impl Registry {
         }
 
         self.exist.store(!all.is_empty(), Relaxed);
-        *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(all);
+        *lock(&self.read_at) = Some(Instant::now());
+
+        let mut latest = lock(&self.latest);
+        self.has_changed.fetch_or(**latest != all, Relaxed);
+        *latest = Arc::new(all);
         Ok(())
     }
 }
 
-/// It precedes the publish, so that a crash cannot leave a published topic without a record.
-async fn record_published(
-    store: &dyn DeliveryStore,
-    all: &mut Subscribers,
-    fetched: &FetchResult,
-) -> Result<()> {
-    let topics: BTreeSet<&str> = fetched
-        .rows
-        .iter()
-        .filter_map(|row| match &row.content {
-            Content::Message(message) => Some(message.topic()),
-            Content::Undecodable(_) | Content::Blocked => None,
-        })
-        .collect();
-
-    match all.record_published(topics) {
-        Some(records) => store.register(&records, Duration::MAX).await,
-        None => Ok(()),
-    }
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// How a relay is listed among the subscribers. `None` if it has no target.

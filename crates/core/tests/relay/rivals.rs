@@ -115,9 +115,9 @@ async fn a_relay_that_cannot_stand_by_is_refused_beside_a_running_one_but_not_a_
 
         let target = Arc::new(Addressed(own, MemoryPublisher::new()));
         let relay = Relay::builder(Arc::new(fixture.store.another()), target).build().unwrap();
-        assert!(relay.check_other_relays().await.is_err(), "{own} beside {running}");
+        assert!(relay.check_other_relays(false).await.is_err(), "{own} beside {running}");
 
         other.kill().await;
-        relay.check_other_relays().await.unwrap();
+        relay.check_other_relays(false).await.unwrap();
     }
 }

@@ -8,7 +8,8 @@ use async_trait::async_trait;
 use sendoff::lane::Lane;
 use sendoff::store::{
     Backlog, Content, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant, LeaseRequest,
-    OpenSender, OutboxStore, Outcome, PublishResult, RelayId, ResumeRequest, ResumeResult, Settled,
+    OpenSender, OutboxStore, Outcome, PublishResult, RelayHeartbeat, RelayId, ResumeRequest,
+    ResumeResult, Settled,
 };
 use sendoff::{Message, PublishError, Result};
 use uuid::Uuid;
@@ -77,6 +78,10 @@ impl OutboxStore for WatchedStore {
         let lanes: Vec<Lane> = grant.lanes.iter().map(|lease| lease.lane).collect();
         exit_on_error(self.marks.hold(&lanes, until));
         Ok(grant)
+    }
+
+    async fn heartbeats(&self) -> Result<Vec<RelayHeartbeat>> {
+        self.inner.heartbeats().await
     }
 
     async fn look(&self, request: &FetchRequest) -> Result<FetchResult> {

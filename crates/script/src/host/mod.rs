@@ -348,7 +348,7 @@ impl Host {
     /// If the store cannot be read at startup, or a relay with a target is running on it.
     pub async fn run(self, stop: impl Future<Output = ()> + Send) -> Result<RelayCounters> {
         self.seen.load().await?;
-        self.relay.check_other_relays().await?;
+        self.relay.check_other_relays(false).await?;
         let mut background = JoinSet::new();
         for watch in self.watches {
             background.spawn(watch.run());

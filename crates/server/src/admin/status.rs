@@ -60,6 +60,7 @@ impl Service {
             count_max: Some(COUNT_MAX),
             stall: Box::pin(self.diagnose()).await,
             outages,
+            refusal: self.monitor.as_ref().and_then(|monitor| monitor.progress()?.refusal()),
             hidden: self.monitor.as_ref().and_then(|monitor| monitor.hidden()?.1),
             wal_gap,
             lacks_relay: !has_own_relay && relays.is_some_and(|relays| relays.is_empty()),

@@ -40,6 +40,8 @@ pub struct Conditions {
     pub stall: Option<Stall>,
     /// The name and error of each target that is down.
     pub outages: Vec<(String, String)>,
+    /// Why a relay stands by for one with other targets.
+    pub refusal: Option<String>,
     /// The rows of an external table that the relay passes over.
     pub hidden: Option<Finding>,
     /// Why a replication slot may have lost messages.
@@ -58,8 +60,8 @@ pub struct Health {
     /// `ok`, `warning` or `failure`.
     #[schema(value_type = String)]
     pub grade: Grade,
-    /// The cause of a stall, `wal_gap`, `hidden`, `lagging`, `quarantined` or `inbox_quarantined`;
-    /// null if healthy.
+    /// The cause of a stall, `wal_gap`, `hidden`, `lagging`, `targets_differ`, `quarantined` or
+    /// `inbox_quarantined`; null if healthy.
     pub cause: Option<&'static str>,
     /// A headline.
     pub summary: String,
@@ -157,6 +159,9 @@ impl Conditions {
         let is_lag_explained = !problems.is_empty() || self.has_late_subscriber();
         problems.extend(self.of_subscribers(is_application_down));
         problems.extend(self.lagging().filter(|_| !is_lag_explained));
+        problems.extend(self.refusal.as_ref().map(|refusal| {
+            Health::new(Grade::Warning, "targets_differ", "A relay's targets get nothing", refusal)
+        }));
 
         // Only the first problem says what else is waiting.
         let notes = if problems.is_empty() { self.notes() } else { Vec::new() };

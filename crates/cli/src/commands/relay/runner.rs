@@ -71,9 +71,9 @@ impl Runner {
     }
 
     /// Relays with row locks have no heartbeats to compare.
-    pub(super) async fn check_other_relays(&self) -> Result<(), Error> {
+    pub(super) async fn check_other_relays(&self, is_once: bool) -> Result<(), Error> {
         match self {
-            Self::Lanes(relay) => until_reachable(|| relay.check_other_relays()).await,
+            Self::Lanes(relay) => until_reachable(|| relay.check_other_relays(is_once)).await,
             Self::RowLocks(_) => Ok(()),
         }
     }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::relay::Parts;
 use crate::relay::rival::Rival;
 use crate::store::{Ask, LaneLease, LeaseGrant, LeaseRequest};
@@ -22,6 +22,11 @@ pub(super) struct Admission {
 impl Admission {
     pub(super) fn is_refused_for_good(&self) -> bool {
         self.rival.as_ref().is_some_and(Rival::is_never_replaced)
+    }
+
+    /// Why this relay stands by.
+    pub(super) fn refusal(&self) -> Option<Error> {
+        self.rival.as_ref().map(Rival::refusal)
     }
 
     /// Calls [`crate::store::OutboxStore::lease`], but grants no lane beside a rival.

@@ -95,6 +95,12 @@ impl Case<'_> {
         if let Some((since, from)) = self.window.get(seq).and_then(|entry| entry.due) {
             self.parts.timings.arrived(self.now - since, from);
         }
+        if self.sink.publisher().is_some()
+            && let Some(message) = self.window.get(seq).and_then(|entry| entry.message.as_ref())
+        {
+            self.parts.subscribers.note_accepted(message.topic());
+        }
+
         self.window.confirm(seq);
         self.parts.timings.published(self.now - self.started_at);
         self.parts.progress.confirmed(1);

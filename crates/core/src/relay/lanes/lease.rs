@@ -206,6 +206,7 @@ impl Leases {
         now: Instant,
     ) -> Result<usize> {
         self.is_renewing = false;
+        self.parts.progress.set_refusal(admission.refusal().as_ref());
         self.admission = admission;
         // Even a failed call may have released them.
         request.release.iter().for_each(|lease| lanes.remove(lease.lane));

@@ -93,6 +93,7 @@ pub(in crate::worker) async fn run(
         setup.progress.gauge(0, 0, 0, 0);
         setup.progress.targets_are_down(0);
         setup.progress.set_outage(NO_TARGET, None);
+        setup.progress.set_refusal(None);
         setup.progress.set_stall(None);
     }
 }

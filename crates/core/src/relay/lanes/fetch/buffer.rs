@@ -101,6 +101,7 @@ impl Fetcher {
         let response = result?;
         self.failures = 0;
         self.reread(&done.passed.found, tables, now);
+        self.reroute(tables, now);
         let is_empty = response.rows.is_empty() && !response.truncated;
         let (from, ended) = (&mut done.request.lanes, self.senders.checked(&done.check, now));
         let skipped = |seq| from.iter().any(|lane| seq < lane.after && lane.after != NO_READY_ROWS);
@@ -141,6 +142,23 @@ impl Fetcher {
             tables.lanes.lower_floor(from.lane, from.after);
             tables.window.rewind(from.lane, Rewind::Lane);
         }
+        self.catch_up(tables);
+        self.want();
+        self.want_waiting(now);
+    }
+
+    /// Fetches the queued rows again if some of them wait for a target that no longer gets their topic.
+    fn reroute(&mut self, tables: &mut Tables, now: Instant) {
+        let Some(subscribers) = self.parts.subscribers.take_change() else { return };
+
+        let misrouted = tables.window.parkable(|sink, message| {
+            sink < self.parts.targets() && subscribers.take_alone(message.topic())
+        });
+        if misrouted.is_empty() {
+            return;
+        }
+
+        tables.window.evict_unsent(|_| true);
         self.catch_up(tables);
         self.want();
         self.want_waiting(now);

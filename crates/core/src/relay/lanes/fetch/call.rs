@@ -105,7 +105,8 @@ impl Call {
         self.passed.search(&self.parts, &self.request, &response).await?;
         if !self.request.background {
             self.parts.prepare_sources(&response).await?;
-            self.parts.subscribers.refresh(store, &self.parts.routes, &response).await?;
+            let Parts { subscribers, routes, .. } = &*self.parts;
+            subscribers.refresh(store, routes, &response, !self.request.known.is_empty()).await?;
         }
 
         if matches!(self.request.reading, Reading::Roots(_)) && self.parts.subscribers.exist() {

@@ -51,7 +51,7 @@ pub(super) fn begin(
             parts.prepare_sources(&response).await?;
             parts
                 .subscribers
-                .refresh(&*parts.store, &parts.routes, &response)
+                .refresh(&*parts.store, &parts.routes, &response, false)
                 .await
                 .map(|()| response)
         };
