@@ -37,17 +37,20 @@ type MigrateConfig struct {
 // create them, and the login must inherit its rights. Otherwise the login migrates, as it does with the option Store.
 // To have both Migrate and the relay use a role in any case, add options=-crole%3DNAME to the URL.
 func (c *Client[Tx]) Migrate(ctx context.Context, config MigrateConfig) error {
-	if config.Store != "" {
-		return c.migrate(ctx, config)
+	if config.Store != "" && c.dialect == driver.SQLite {
+		return c.migrate(ctx, config, driver.Pool{}) // It has no TLS, and the pool may be unable to create the file.
 	}
 	pool, err := c.pool(ctx)
 	if err != nil {
 		return fmt.Errorf("sendoff: migrating: %w", err)
 	}
+	if config.Store != "" {
+		return c.migrate(ctx, config, pool)
+	}
 
 	if role := c.owningRole(ctx, pool); role != "" {
 		config.Store = pool.URLWithRole(role)
-		err := c.migrate(ctx, config)
+		err := c.migrate(ctx, config, pool)
 		if err == nil || !strings.Contains(err.Error(), "unsupported startup parameter") {
 			return err
 		}
@@ -55,7 +58,7 @@ func (c *Client[Tx]) Migrate(ctx context.Context, config MigrateConfig) error {
 	}
 
 	config.Store = pool.URL
-	return c.migrate(ctx, config)
+	return c.migrate(ctx, config, pool)
 }
 
 // owningRole returns the pool's role if that owns the tables or can create them. The relay's login must inherit its rights.
@@ -79,8 +82,12 @@ func (c *Client[Tx]) owningRole(ctx context.Context, pool driver.Pool) string {
 	return rows[0][0]
 }
 
-func (c *Client[Tx]) migrate(ctx context.Context, config MigrateConfig) error {
-	command := c.program(config.Binary, map[string]string{"STORE": config.Store, "CONFIG": config.ConfigFile}).command(ctx, "migrate")
+// migrate describes the pool to the binary, which then checks the server's certificate at least as strictly.
+func (c *Client[Tx]) migrate(ctx context.Context, config MigrateConfig, pool driver.Pool) error {
+	p := c.program(config.Binary, map[string]string{"STORE": config.Store, "CONFIG": config.ConfigFile, "POOL_TLS": pool.TLSMode})
+	p.poolURL = pool.URL
+
+	command := p.command(ctx, "migrate")
 	command.WaitDelay = cleanupTime
 	_, err := command.Output()
 	if err == nil {
