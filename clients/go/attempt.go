@@ -191,12 +191,7 @@ func (a *attempt[Tx]) handleInHook() error {
 
 func (a *attempt[Tx]) handle(ctx context.Context) error {
 	if a.inTransaction {
-		return a.transact(ctx, func(ctx context.Context, tx Tx, m *claimed) error {
-			if len(a.messages) > 1 {
-				ctx = m.ctx // Each message of a batch has its own span.
-			}
-			return a.call(ctx, tx, m)
-		})
+		return a.handleInTransaction(ctx)
 	}
 
 	message := a.messages[0]
@@ -209,6 +204,31 @@ func (a *attempt[Tx]) handle(ctx context.Context) error {
 	defer a.mutex.Unlock()
 	a.hasReturned = true
 	return cmp.Or(err, a.completion) // The handler may have ignored that error.
+}
+
+// handleInTransaction remembers a message whose handler has ended a shared transaction.
+// The relay delivers each message of a failed batch again, and that handler's writes must not repeat.
+func (a *attempt[Tx]) handleInTransaction(ctx context.Context) error {
+	isShared := len(a.messages) > 1
+	for _, message := range a.messages {
+		if rejection, ok := a.run.rejections.Load(message.Seq); ok {
+			if !isShared {
+				a.run.rejections.Delete(message.Seq)
+			}
+			return rejection.(error)
+		}
+	}
+
+	err := a.transact(ctx, func(ctx context.Context, tx Tx, m *claimed) error {
+		if isShared {
+			ctx = m.ctx // Each message of a batch has its own span.
+		}
+		return a.call(ctx, tx, m)
+	})
+	if isShared && errors.Is(searchable(err), errWentOn) {
+		a.run.rejections.Store(a.calledSeq.Load(), err)
+	}
+	return err
 }
 
 func (a *attempt[Tx]) call(ctx context.Context, tx Tx, message *claimed) error {

@@ -3,8 +3,10 @@ package sendoff
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"sendoff/internal/driver"
@@ -13,8 +15,12 @@ import (
 const (
 	savepoint           = "SAVEPOINT sendoff_handler"
 	consumerBytesMax    = 255
-	noActiveTransaction = "25P01"
+	inFailedTransaction = "25P02"
+	invalidCursorName   = "34000"
 )
+
+// errWentOn is in the rejection of a message whose handler could still write after its transaction had ended.
+var errWentOn = errors.New("the handler ended its transaction, so its later writes may have committed")
 
 // rollbackError matches the errors with which a database rolls a transaction back by itself.
 // A handler that passes one on has written nothing after the rollback.
@@ -23,18 +29,18 @@ var rollbackError = regexp.MustCompile(
 
 // admitGuarded calls the handler of a new message on MySQL and SQLite, which cannot refuse a commit. So a marker replaces
 // the inbox row meanwhile. An early commit stores the marker, and an attempt that finds it refuses the message.
-func (t *transaction[Tx]) admitGuarded(ctx context.Context, db driver.Executor, tx Tx, d *Delivery, call func() error) (err error) {
+func (t *transaction[Tx]) admitGuarded(ctx context.Context, db driver.Executor, tx Tx, d *Delivery, call func() error) error {
 	if isNew, err := t.record(ctx, db, t.consumer, d); err != nil || !isNew {
 		return err
 	}
 
 	marker := "_running." + t.consumer
 	marker = strings.ToValidUTF8(marker[:min(len(marker), consumerBytesMax)], "")
+	advice := "check them, and requeue the message or delete its inbox row for the consumer " + marker
 	if isNew, err := t.record(ctx, db, marker, d); err != nil {
 		return err
 	} else if !isNew {
-		return Reject(fmt.Errorf("an earlier attempt may have committed some of its writes; "+
-			"check them, and requeue the message or delete its inbox row for the consumer %s", marker))
+		return Reject(fmt.Errorf("an earlier attempt may have committed some of its writes; %s", advice))
 	}
 	if _, err := db.Exec(ctx, "DELETE FROM sendoff_inbox"+whereKey, t.consumer, d.Source, d.ID); err != nil {
 		return err
@@ -48,24 +54,25 @@ func (t *transaction[Tx]) admitGuarded(ctx context.Context, db driver.Executor, 
 		}
 	}
 
-	isRestored := false
-	defer func() {
-		// After a rollback, this commits by itself exactly if the handler's later writes did. It follows a panic too.
-		if !isRestored && !rollbackError.MatchString(fmt.Sprint(err)) {
-			_, _ = t.record(ctx, t.driver.Executor(tx), marker, d)
+	callAndRestore := func() error {
+		if err := call(); err != nil {
+			return err
 		}
-	}()
-	if err := call(); err != nil {
+		count, err := db.Exec(ctx, "UPDATE sendoff_inbox SET consumer = ?"+whereKey, t.consumer, marker, d.Source, d.ID)
+		if err == nil && count != 1 {
+			return ErrTxEnded
+		}
 		return err
 	}
-
-	count, err := db.Exec(ctx, "UPDATE sendoff_inbox SET consumer = ?"+whereKey, t.consumer, marker, d.Source, d.ID)
+	// Only a rollback removes the marker. If tx refuses this statement, it has refused the handler's later writes too.
+	hasLostMarker := func(error) bool {
+		isNew, _ := t.record(ctx, t.driver.Executor(tx), marker, d)
+		return isNew
+	}
+	err := rejectIfEnded(callAndRestore, hasLostMarker, advice)
 	if err != nil {
 		return err
-	} else if count != 1 {
-		return ErrTxEnded
 	}
-	isRestored = true
 
 	if t.dialect == driver.SQLite {
 		// After an early commit, this begins the transaction that COMMIT and the rest of a batch need.
@@ -90,16 +97,47 @@ func (t *transaction[Tx]) keepIsolation(ctx context.Context, db driver.Executor)
 	return nil
 }
 
-// explainFailure rejects the message if its handler went on after its PostgreSQL transaction had ended.
-// With database/sql, each later statement has then committed by itself.
-func (t *transaction[Tx]) explainFailure(ctx context.Context, tx Tx, failure error) error {
-	if rollbackError.MatchString(fmt.Sprint(failure)) {
-		return failure
-	}
-	if _, err := t.driver.Executor(tx).Exec(ctx, savepoint); sqlState(err) != noActiveTransaction {
-		return failure
-	}
+// guardCursor runs work on PostgreSQL, and rejects the message if that fails and the transaction's cursor is gone.
+func (t *transaction[Tx]) guardCursor(ctx context.Context, tx Tx, work func() error) error {
+	hasLostCursor := func(failure error) bool {
+		// If tx refuses this statement, it has refused the handler's later writes too.
+		_, err := t.driver.Executor(tx).Exec(ctx, checkCursor)
 
-	return Reject(fmt.Errorf("the handler ended its transaction, so its later writes may have committed; "+
-		"check them, and requeue the message: %w", failure))
+		// If the handler has left a transaction of its own open, the check that missed the cursor has aborted it.
+		hasMissedCursor := errors.Is(failure, ErrTxEnded) && sqlState(failure) == invalidCursorName
+		return sqlState(err) == invalidCursorName || sqlState(err) == inFailedTransaction && hasMissedCursor
+	}
+	return rejectIfEnded(work, hasLostCursor, "check them, and requeue the message")
+}
+
+// rejectIfEnded turns work's error or panic into a rejection if the transaction has ended, since a retry could repeat writes.
+func rejectIfEnded(work func() error, hasEnded func(failure error) bool, advice string) (err error) {
+	reject := func(failure error) error { return Reject(fmt.Errorf("%w; %s: %w", errWentOn, advice, failure)) }
+
+	hasReturned := false
+	defer func() {
+		// Any other panic is not recovered, so that it keeps its stack.
+		if hasReturned || !hasEnded(nil) {
+			return
+		}
+		if value := recover(); value != nil {
+			failure := newPanicError(value, stack())
+			if isRollbackError(failure) {
+				panic(value)
+			}
+			err = reject(failure)
+		}
+	}()
+	err = searchable(work())
+	hasReturned = true
+
+	if err == nil || isRollbackError(err) || !hasEnded(err) {
+		return err
+	}
+	return reject(err)
+}
+
+// isRollbackError also looks at the causes, because an application's error may leave out their text.
+func isRollbackError(err error) bool {
+	return rollbackError.MatchString(fmt.Sprint(err)) || slices.ContainsFunc(causes(err), isRollbackError)
 }

@@ -21,6 +21,11 @@ type panicError struct {
 	cause       error // The panic's value, if that is an error.
 }
 
+func newPanicError(value any, stack string) *panicError {
+	cause, _ := value.(error)
+	return &panicError{fmt.Sprint("panic: ", value), stack, searchable(cause)}
+}
+
 func (e *panicError) Error() string { return e.text }
 func (e *panicError) Unwrap() error { return e.cause }
 
@@ -31,8 +36,7 @@ func spawn(work func() error) <-chan error {
 		hasReturned := false
 		defer func() {
 			if value := recover(); value != nil {
-				cause, _ := value.(error)
-				done <- &panicError{fmt.Sprint("panic: ", value), stack(), searchable(cause)}
+				done <- newPanicError(value, stack())
 			} else if !hasReturned {
 				done <- &panicError{"the handler called runtime.Goexit", stack(), nil}
 			}

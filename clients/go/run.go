@@ -22,6 +22,7 @@ type run[Tx any] struct {
 	turns         chan struct{}  // Limits the transactions that the relay does not count.
 	answers       sync.WaitGroup // Counts the lines that are being answered.
 	failures      atomic.Value   // The chan error of the latest Drain.
+	rejections    sync.Map       // The error of each message that was rejected in a batch, by its seq, until it comes alone.
 	first         *relay
 	current       atomic.Pointer[relay]
 	stopping      context.Context

@@ -17,6 +17,7 @@ const (
 	// PostgreSQL runs a held cursor's query at COMMIT. This one fails, which turns that COMMIT into a rollback.
 	forbidCommit = "DECLARE sendoff_handler CURSOR WITH HOLD FOR SELECT current_setting('a Sendoff handler must not commit')"
 	allowCommit  = "CLOSE sendoff_handler"
+	checkCursor  = "MOVE 0 sendoff_handler"
 	// The server's limits come this long after ours, which gives the clearer error.
 	serverMargin = 2 * time.Second
 	cleanupTime  = 3 * time.Second
@@ -85,11 +86,12 @@ func (t *transaction[Tx]) runOn(ctx context.Context, session driver.Session[Tx],
 	if err != nil {
 		return err
 	}
-	defer func() {
-		if err != nil && t.dialect == driver.Postgres && t.called.Load() && !session.SeesOpenTx() {
-			err = t.explainFailure(ctx, tx, err)
-		}
-	}()
+
+	// A session that sees the end of its transaction refuses the handler's later statements.
+	guard := func(work func() error) error { return work() }
+	if t.dialect == driver.Postgres && !session.SeesOpenTx() {
+		guard = func(work func() error) error { return t.guardCursor(ctx, tx, work) }
+	}
 
 	for i, message := range t.messages {
 		call := func() error {
@@ -108,10 +110,13 @@ func (t *transaction[Tx]) runOn(ctx context.Context, session driver.Session[Tx],
 		case added[i] == '1':
 			// After one handler's ROLLBACK, the next one's writes would commit by themselves.
 			if t.called.Load() && !session.SeesOpenTx() {
-				_, err = session.Exec(ctx, "MOVE 0 sendoff_handler")
+				err = guard(func() error {
+					_, err := session.Exec(ctx, checkCursor)
+					return explain(err)
+				})
 			}
-			if err = explain(err); err == nil {
-				err = call()
+			if err == nil {
+				err = guard(call)
 			}
 		}
 		if err != nil {
@@ -123,6 +128,10 @@ func (t *transaction[Tx]) runOn(ctx context.Context, session driver.Session[Tx],
 	}
 	err = explain(session.Commit(ctx, closing))
 	t.committed.Store(err == nil)
+	if sqlState(err) == invalidCursorName {
+		// Any other error may have come after the closing statements had closed the cursor.
+		return guard(func() error { return err })
+	}
 	return err
 }
 
@@ -210,7 +219,7 @@ func (t *transaction[Tx]) checkClaims(ctx context.Context, db driver.Executor) e
 
 // explain recognises the errors of a failed transaction, a missing cursor and a lost claim.
 func explain(err error) error {
-	if state := sqlState(err); state == "25P02" || state == "34000" {
+	if state := sqlState(err); state == inFailedTransaction || state == invalidCursorName {
 		return fmt.Errorf("%w: %w", ErrTxEnded, err)
 	} else if state == "55000" && strings.Contains(err.Error(), ErrClaimLost.Error()) {
 		return fmt.Errorf("%w: %w", ErrClaimLost, err)

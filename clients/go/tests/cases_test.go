@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"regexp"
 	"slices"
@@ -28,16 +29,29 @@ type handlerCase struct {
 	Needs, Steps, Rows, Alone []string
 }
 
-// forDriver gives the case its other outcome if the driver lets a write commit by itself after the case's rollback.
+// ownCases add to the table what is particular to this client.
+var ownCases = []handlerCase{
+	{Name: "rolls back, then throws", Steps: []string{"write a", "rollback", "throw"}, First: "failed", Rows: []string{"retry"}},
+	{Name: "passes on a deadlock in its own error", Needs: []string{"mysql"}, Steps: []string{"wrap deadlock"}, First: "failed", Rows: []string{"retry"}},
+	{Name: "panics with a deadlock", Needs: []string{"mysql", "worker"}, Steps: []string{"panic with deadlock"}, First: "failed", Rows: []string{"retry"}},
+	{Name: "is rolled back, then writes, commits and panics", Needs: []string{"worker"},
+		Steps: []string{"write a", "real rollback", "write b", "real commit", "panic"}, First: "failed", Rows: []string{"retry"}, Alone: []string{"b"}},
+	{Name: "is rolled back, then commits a transaction of its own and leaves another open",
+		Steps: []string{"write a", "real rollback", "real begin", "write b", "real commit", "real begin"}, First: "failed", Rows: []string{"retry"}, Alone: []string{"b"}},
+}
+
+// opaqueError leaves out the text of its cause.
+type opaqueError struct{ cause error }
+
+func (opaqueError) Error() string   { return "the order could not be saved" }
+func (e opaqueError) Unwrap() error { return e.cause }
+
+// forDriver gives the case its other outcome if the handler's transaction accepts statements after the case's rollback.
+// With pgx it never does, and with the others it does not after their method Rollback.
 func forDriver[Tx any](a *app[Tx], c handlerCase) handlerCase {
 	_, isPgx := any(a).(*app[pgx.Tx])
-	if c.Alone == nil || isPgx || a.kind == "mysql" || slices.Contains(c.Steps, "rollback") {
-		return c
-	}
-
-	c.Retry, c.Rows = "rejected", c.Alone
-	if a.kind == "postgres" {
-		c.First = "rejected"
+	if c.Alone != nil && !isPgx && !slices.Contains(c.Steps, "rollback") {
+		c.First, c.Rows = "rejected", c.Alone
 	}
 	return c
 }
@@ -47,7 +61,7 @@ func (c handlerCase) appliesTo(driver string, isWorker, isGORM bool) bool {
 	isPostgres := !isSQLite && driver != "mysql"
 	needs := map[string]bool{
 		"postgres": isPostgres, "not postgres": !isPostgres, "server": !isSQLite, "timeout": true, "reject": true, "batches": isWorker,
-		"worker": isWorker, "serializable": isWorker, "deferred commits": isGORM,
+		"worker": isWorker, "serializable": isWorker, "deferred commits": isGORM, "mysql": driver == "mysql",
 		// Go has no context that a handler can change, no callbacks and no ambient transaction.
 		"context": false, "commit callbacks": false, "outer transaction": false,
 	}
@@ -71,7 +85,7 @@ func eachCase(t *testing.T, all []string, isWorker, isGORM bool, test func(*test
 	var table struct{ Cases []handlerCase }
 	is(t, json.Unmarshal(must(os.ReadFile("../../handler-cases.json")), &table), nil)
 	t.Parallel()
-	for _, c := range table.Cases {
+	for _, c := range append(table.Cases, ownCases...) {
 		if drivers := slices.DeleteFunc(slices.Clone(all), func(d string) bool { return !c.appliesTo(d, isWorker, isGORM) }); len(drivers) > 0 {
 			t.Run(c.Name, func(t *testing.T) {
 				if slices.Contains(c.Steps, "take 6 s") || slices.Contains(c.Needs, "timeout") {
@@ -189,10 +203,21 @@ func throughWorker[Tx any](a *app[Tx], c handlerCase) {
 	}
 	equal(a.T, outcome, want)
 	equal(a.T, firstSpan.Load().errorType != "", c.First == "failed" || c.First == "rejected")
-	// If the message came first in its batch and failed, it ran once more, alone.
-	equal(a.T, isBatch && !shared.Load() && calls.Load() < 3, false)
+	// If the message came first in its batch and failed, it came once more, alone. If it was rejected, its handler did not run then.
+	cameAgain := calls.Load() >= 3 || want == "rejected" && a.deliveriesOf("m") == 2
+	equal(a.T, isBatch && !shared.Load() && !cameAgain, false)
 	equal(a.T, len(a.quarantined()) == 1, want == "rejected" || c.Retry == "rejected")
 	a.checkAfter(c)
+}
+
+// deliveriesOf counts the spans of a message's attempts.
+func (d *database) deliveriesOf(id string) (count int) {
+	for _, s := range d.spans {
+		if s.Name == "process jobs" && slices.ContainsFunc(s.Attributes, slog.String("messaging.message.id", id).Equal) {
+			count++
+		}
+	}
+	return count
 }
 
 func (a *app[Tx]) checkAfter(c handlerCase) {
@@ -236,6 +261,12 @@ func (a *app[Tx]) step(ctx context.Context, tx Tx, step string, outlasting func(
 	switch step {
 	case "throw":
 		return errors.New("failure")
+	case "panic":
+		panic("failure")
+	case "wrap deadlock":
+		return opaqueError{a.deadlock(tx)}
+	case "panic with deadlock":
+		panic(a.deadlock(tx))
 	case "throw connection error":
 		return syscall.ECONNRESET
 	case "reject":
@@ -257,6 +288,8 @@ func (a *app[Tx]) step(ctx context.Context, tx Tx, step string, outlasting func(
 		return a.commit(tx)
 	case "rollback":
 		return a.rollback(tx)
+	case "real begin":
+		_ = a.exec(a.ctx, tx, "BEGIN")
 	case "real commit":
 		_ = a.exec(a.ctx, tx, "COMMIT")
 	case "real rollback":
@@ -296,6 +329,20 @@ func (a *app[Tx]) step(ctx context.Context, tx Tx, step string, outlasting func(
 		panic("unknown step: " + step)
 	}
 	return nil
+}
+
+// deadlock makes the transaction the victim of one on MySQL, which rolls back the transaction that has written less.
+func (a *app[Tx]) deadlock(tx Tx) error {
+	must(a.observer.Exec("CREATE TABLE stock (id int PRIMARY KEY)"))
+	rival := must(a.observer.Begin())
+	defer rival.Rollback()
+	must(0, a.exec(a.ctx, tx, "INSERT INTO stock VALUES (-1)"))
+	must(rival.Exec("INSERT INTO stock VALUES (" + strings.Join(numbered(100), "), (") + ")"))
+
+	var waiting sync.WaitGroup
+	defer waiting.Wait()
+	waiting.Go(func() { must(rival.Exec("INSERT INTO stock VALUES (-1)")) })
+	return a.exec(a.ctx, tx, "INSERT INTO stock VALUES (0)")
 }
 
 func TestTheDriversCommitInsideAHandler(t *testing.T) {
