@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"sendoff"
 )
 
@@ -124,6 +126,22 @@ func largeBatch[Tx any](a *app[Tx]) {
 	is(a.T, a.drain(worker), nil)
 	equal(a.T, a.effects(), []string{"batch"})
 	equal(a.T, len(a.results("batch")), 1100)
+}
+
+func TestAPatternMustNotHaveAnotherSystemsWildcard(t *testing.T) {
+	a := onPgx(t)
+	create := func(patterns ...string) error {
+		return a.transact(func(tx pgx.Tx) error {
+			return a.client.Barrier("b").Create(a.ctx, tx, []string{"a"}, sendoff.Plan{}.AnsweredBy(patterns...))
+		})
+	}
+
+	for _, pattern := range []string{"orders*", "orders.#", "orders.+", "orders%"} {
+		err := create(pattern)
+		is(t, err, sendoff.ErrInvalid)
+		contains(t, err, "is not a wildcard")
+	}
+	is(t, create("orders.*", "orders.>", "c++.a#b"), nil)
 }
 
 func TestARepeatedIDWritesNothingUnlessItIsLeftOut(t *testing.T) {
