@@ -5,7 +5,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { describe, test } from "node:test";
+import { describe, test, type TestContext } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import mysql from "mysql2";
 import pg from "pg";
@@ -194,9 +194,16 @@ test("a bad option is refused by name", () => {
   assert.throws(() => new RetryAfter(Number.NaN), /milliseconds/);
 });
 
-test("the relay's TLS is as strict as the pool's", async (t) => {
+/** Returns what a worker tells its relay about the store and the pool. */
+async function toldToRelay(t: TestContext, pool: Connection, store?: string): Promise<string> {
   const binary = join(folder(t), "relay");
   writeFileSync(binary, `#!/bin/sh\n[ $1 = worker ] || echo sendoff 0.1.4\nprintf %s "$SENDOFF_STORE$SENDOFF_POOL_URL$SENDOFF_POOL_TLS" >"$0.url"\n`, { mode: 0o755 });
+
+  await assert.rejects(new Worker(pool, { binary, store }).subscribe("a", "t", () => {}).start(), /before it was ready/);
+  return readFileSync(`${binary}.url`, "utf8");
+}
+
+test("the relay's TLS is as strict as the pool's", async (t) => {
   const url = "postgres://127.0.0.1/d?sslmode=require";
   const cases: [Connection, RegExp, string?][] = [
     [new pg.Pool({ connectionString: url }), /=requirepostgres:.*verify-full&sslrootcert=/, url],
@@ -208,8 +215,19 @@ test("the relay's TLS is as strict as the pool's", async (t) => {
     [mysql.createPool({ ssl: {} }), /verify_identity&ssl-ca=/],
     [mysql.createPool({ ssl: { ca: "roots" } }), /verify_ca&ssl-ca=/],
   ];
-  for (const [pool, expected, store] of cases) {
-    await assert.rejects(new Worker(pool, { binary, store }).subscribe("a", "t", () => {}).start(), /before it was ready/);
-    assert.match(readFileSync(`${binary}.url`, "utf8"), expected);
+  for (const [pool, expected, store] of cases) assert.match(await toldToRelay(t, pool, store), expected);
+});
+
+test("the relay follows pg's default TLS below Prisma", { skip: !isFull && "runs in ./test full" }, async (t) => {
+  const { PrismaPg } = await import("@prisma/adapter-pg");
+  const { PrismaClient } = await import("./generated/postgresql/client.ts");
+  pg.defaults.ssl = { ca: "roots" };
+  t.after(() => void (pg.defaults.ssl = false));
+
+  const config = { connectionString: "postgres://127.0.0.1/d" };
+  const pool = new pg.Pool(config);
+  for (const adapter of [new PrismaPg(config), new PrismaPg(pool, { disposeExternalPool: true })]) {
+    assert.match(await toldToRelay(t, new PrismaClient({ adapter })), /verify-full&sslrootcert=/);
   }
+  assert.equal(pool.ending, false);
 });

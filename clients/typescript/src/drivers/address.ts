@@ -1,5 +1,6 @@
 // Finds the settings with which a pool connects. Kysely, Bun.SQL, Prisma 8 and Prisma's MariaDB adapter hide theirs.
 
+import type { PgPool, PrismaPg } from "./pg.js";
 import { parsePgUrl } from "./pg-url.js";
 
 /** As pg and mysql2 name them. */
@@ -20,7 +21,7 @@ export async function currentAddress(db: unknown): Promise<Address | undefined> 
   const { host, port, database } = address;
   const user: unknown = typeof address["user"] === "function" ? await address["user"]() : address["user"];
   const password: unknown = typeof address["password"] === "function" ? await address["password"]({ host, port, user, database }) : address["password"];
-  return { ...address, user, password, ssl: resolveProfile(db, address["ssl"]) ?? defaultSsl(db) };
+  return { ...address, user, password, ssl: resolveProfile(db, address["ssl"]) ?? defaultSsl((await prismaPool(db)) ?? db) };
 }
 
 /** Reads `pg.defaults.ssl` from a client that never connects, since a pool does not show it. */
@@ -32,6 +33,16 @@ function defaultSsl(db: unknown): unknown {
     // The driver is not pg.
     return undefined;
   }
+}
+
+/** Prisma hides the pg pool that it makes, so this has its adapter make another, which never connects. */
+async function prismaPool(db: unknown): Promise<PgPool | undefined> {
+  const factory = at(db, "$queryRawUnsafe") && (at(db, "_engineConfig", "adapter") as PrismaPg | undefined);
+  if (factory?.externalPool !== null) return factory?.externalPool;
+
+  const adapter = await factory.connect();
+  await adapter.dispose();
+  return adapter.underlyingDriver?.();
 }
 
 /** Returns the pool of a `DataSource` or of its `EntityManager`. */

@@ -67,7 +67,7 @@ export function surviveLostLogins(manager: { lib?: { Client?: new () => NodeJS.E
 
 export interface PrismaPg {
   externalPool?: PgPool | null;
-  connect(): Promise<{ underlyingDriver?(): PgPool }>;
+  connect(): Promise<{ underlyingDriver?(): PgPool; dispose(): Promise<void> }>;
 }
 
 /** Prisma also listens only after an `await`. A pool that it has already made is out of reach. */
