@@ -6,7 +6,7 @@ import { beforeEach, test } from "node:test";
 import { context, createTraceState, INVALID_SPAN_CONTEXT, type SpanContext, trace } from "@opentelemetry/api";
 import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
 import Sqlite from "better-sqlite3";
-import { admit, barrier, configure, type Message, migrate, schema, send } from "sendoff";
+import { admit, barrier, configure, type Message, migrate, schema, send, Worker } from "sendoff";
 import { reset, sent, type SentMessage } from "sendoff/testing";
 
 const db = new Sqlite(":memory:");
@@ -125,6 +125,13 @@ test("settings change the source and the body limit", (t) => {
   assert.equal(stored({ topic: "t", body: "abc" }).source, "shop");
   assert.throws(() => send(db, { topic: "t", body: "abcd" }), { code: "too_large" });
   assert.throws(() => configure({ source: "" }), { code: "invalid" });
+});
+
+test("a pattern must not have another system's wildcard", () => {
+  for (const pattern of ["orders*", "orders.#", "orders.+", "orders%"]) {
+    assert.throws(() => new Worker(db).subscribe("billing", pattern, () => {}), { code: "invalid", message: /is not a wildcard/ });
+  }
+  new Worker(db).subscribe("billing", ["orders.*", "orders.>", "c++.a#b"], () => {});
 });
 
 test("an older database is upgraded", () => {
