@@ -70,8 +70,7 @@ export async function applyOnce(driver: Driver, { database, consumer, deliveries
           checkSyncResult(call(tx, delivery));
           run(tx as SyncConnection, () => guard.finish());
         } catch (error) {
-          run(tx as SyncConnection, () => guard.fail(error));
-          throw error;
+          throw run(tx as SyncConnection, () => guard.fail(error, supervisor.savepoint.hasChainedRollback));
         }
       }
       run(tx as SyncConnection, (dialect) => checkClaims(dialect, supervisor.claims));
@@ -99,8 +98,8 @@ export async function applyOnce(driver: Driver, { database, consumer, deliveries
       } catch (error) {
         supervisor.checkRunning();
         // A handle that has ended has refused the handler's later writes.
-        if (!ended.has(tx)) await supervisor.afterFailure(tx, () => guard.fail(error));
-        throw error;
+        if (ended.has(tx)) throw error;
+        throw await supervisor.afterFailure(tx, () => guard.fail(error, supervisor.savepoint.hasChainedRollback));
       }
     }
   });

@@ -58,7 +58,8 @@ export type SyncConnection = { pragma: Method; inTransaction: boolean } | { run(
  *   the delivery. A nested transaction commits or rolls back its own savepoint.
  *
  * Any other commit is not deferred. PostgreSQL refuses it. On the other databases, a message that fails after such a
- * commit is quarantined instead of retried.
+ * commit is quarantined instead of retried. So is one whose transaction is rolled back in any other way, unless the
+ * handler passes on the database's error, or its later statements are refused.
  */
 export type Connection =
   | SyncConnection

@@ -14,10 +14,18 @@ export const FORBID_COMMIT = `DECLARE sendoff_handler CURSOR WITH HOLD FOR
 export const ALLOW_COMMIT = "CLOSE sendoff_handler";
 export const CHECK_CURSOR = "MOVE 0 sendoff_handler";
 const SAVEPOINT = "SAVEPOINT sendoff_handler";
-const NO_ACTIVE_TRANSACTION = "25P01";
+const IN_FAILED_TRANSACTION = "25P02";
+const INVALID_CURSOR_NAME = "34000";
 const CONSUMER_BYTES_MAX = 255;
 /** The errors with which a database rolls a transaction back by itself. Prisma calls a deadlock a write conflict. */
 const ROLLBACK_ERROR = /must not run COMMIT|Deadlock found|write ?conflict|Record has changed|Lock wait timeout|disk is full|disk I\/O error|interrupted/i;
+
+/** The rejection of a message whose handler could still write after its transaction had ended. */
+export class WentOn extends Reject {
+  constructor(advice: string, cause: unknown) {
+    super(`the handler ended its transaction, so its later writes may have committed; ${advice}`, { cause });
+  }
+}
 
 /** Throws if the transaction that ran `FORBID_COMMIT` has ended or failed, or if a claim is lost. */
 export function* checkCursor(sql = CHECK_CURSOR, claims: Claim[] = []): Operation<void> {
@@ -32,7 +40,7 @@ export function* checkCursor(sql = CHECK_CURSOR, claims: Claim[] = []): Operatio
 /** Takes pg's error for a COMMIT that shared its round trip with those checks. */
 export function failedCommit(error: unknown): unknown {
   // The transaction has failed, or the cursor is gone.
-  return isClaimLost(error) || ["25P02", "34000"].includes(Object(error).code) ? failedCheck(error) : error;
+  return isClaimLost(error) || [IN_FAILED_TRANSACTION, INVALID_CURSOR_NAME].includes(Object(error).code) ? failedCheck(error) : error;
 }
 
 function failedCheck(cause: unknown): Error {
@@ -49,13 +57,24 @@ function describe(error: unknown): string {
   return inspect(error, { depth: 4, customInspect: false });
 }
 
-/** Returns a rejection if the handler went on after its PostgreSQL transaction had ended, and otherwise the failure. */
+/** Whether a check has failed because the cursor was gone. */
+export function hasMissedCursor(failure: unknown): boolean {
+  return failure instanceof NotInTransaction && hasState(failure.cause, INVALID_CURSOR_NAME);
+}
+
+/** Each library has its own place for the SQLSTATE. The quotes keep a number in a message or a stack from matching. */
+function hasState(error: unknown, state: string): boolean {
+  return new RegExp(`['"\`]${state}['"\`]`).test(describe(error));
+}
+
+/** Returns a rejection if the handler's PostgreSQL transaction has ended and its connection accepts statements, and otherwise the failure. */
 export function* explainFailure(failure: unknown): Operation<unknown> {
   try {
-    if (mayHaveGoneOn(failure)) yield* execute(SAVEPOINT);
+    if (mayHaveGoneOn(failure)) yield* execute(CHECK_CURSOR);
   } catch (error) {
-    const reason = "the handler ended its transaction, so its later writes may have committed; check them, and requeue the message";
-    if (describe(error).includes(NO_ACTIVE_TRANSACTION)) return new Reject(reason, { cause: failure });
+    // If the handler has left a transaction of its own open, the check that missed the cursor has aborted it.
+    const hasEnded = hasState(error, INVALID_CURSOR_NAME) || (hasState(error, IN_FAILED_TRANSACTION) && hasMissedCursor(failure));
+    if (hasEnded) return new WentOn("check them, and requeue the message", failure);
   }
   return failure;
 }
@@ -69,6 +88,7 @@ export class Guard {
   readonly #key: InboxKey;
   readonly #marker: InboxKey;
   readonly #hasSavepoints: boolean;
+  readonly #advice: string;
 
   constructor(driver: Driver, key: InboxKey) {
     const [consumer, source, id] = key;
@@ -79,15 +99,13 @@ export class Guard {
     this.#key = key;
     this.#marker = [name, source, id];
     this.#hasSavepoints = !(driver.alwaysPrepares && driver.dialect === "mysql");
+    this.#advice = `check them, and requeue the message or delete its inbox row for the consumer ${name}`;
   }
 
   /** Run it after admitting the message. */
   *start(): Operation<void> {
     const { dialect } = this.#driver;
-    if (!(yield* record(dialect, this.#marker))) {
-      const advice = `check them, and requeue the message or delete its inbox row for the consumer ${this.#marker[0]}`;
-      throw new Reject(`an earlier attempt may have committed some of its writes; ${advice}`);
-    }
+    if (!(yield* record(dialect, this.#marker))) throw new Reject(`an earlier attempt may have committed some of its writes; ${this.#advice}`);
 
     yield* execute(`DELETE FROM sendoff_inbox ${WHERE_KEY}`, bind(dialect, this.#key));
     if (this.#hasSavepoints) yield* execute(SAVEPOINT);
@@ -109,13 +127,19 @@ export class Guard {
     }
   }
 
-  /** Run it if the handler or `finish` has failed. After a rollback, the marker commits by itself exactly if the handler's later writes did. */
-  *fail(failure: unknown): Operation<void> {
+  /**
+   * Run it if the handler or `finish` has failed. Returns a rejection if a rollback has removed the marker, and otherwise the failure.
+   * After a chained rollback, the handler's writes are in a transaction whose commits are deferred, so a retry is safe.
+   * If one has reached the database after all, the new marker commits too, and the next attempt finds it.
+   */
+  *fail(failure: unknown, hasChainedRollback: boolean): Operation<unknown> {
     try {
-      if (mayHaveGoneOn(failure)) yield* record(this.#driver.dialect, this.#marker);
+      const hasLostMarker = mayHaveGoneOn(failure) && (yield* record(this.#driver.dialect, this.#marker));
+      if (hasLostMarker && !hasChainedRollback) return new WentOn(this.#advice, failure);
     } catch {
-      // The connection refuses statements, so it has refused those writes too.
+      // The connection refuses statements, so it has refused the handler's later writes too.
     }
+    return failure;
   }
 }
 

@@ -7,7 +7,7 @@ import type { Connection } from "./connection.js";
 import { type AsyncDriver, type Isolation, type Row, type Session, setIsolation, type Supervision } from "./drivers/driver.js";
 import { MYSQL_IDENTITY } from "./drivers/session.js";
 import { invalid } from "./errors.js";
-import { ALLOW_COMMIT, CHECK_CURSOR, checkCursor, endedEarly, explainFailure, failedCommit, FORBID_COMMIT } from "./guard.js";
+import { ALLOW_COMMIT, CHECK_CURSOR, checkCursor, endedEarly, explainFailure, failedCommit, FORBID_COMMIT, hasMissedCursor } from "./guard.js";
 import { type InboxKey, recordingCall } from "./inbox.js";
 import { type Log, print } from "./log.js";
 import { execute, failing, type Operation, query, readText, run } from "./operation.js";
@@ -35,7 +35,7 @@ const CANCELS_MAX = 20;
 const POSTGRES_SESSION = "pg_backend_pid()::text AS session";
 
 export class Supervisor implements Supervision {
-  readonly savepoint = { isSet: false };
+  readonly savepoint = { isSet: false, hasChainedRollback: false };
   readonly limitMs: number | undefined;
   readonly claims: Claim[];
   readonly results: () => ClaimedResult[];
@@ -118,6 +118,7 @@ export class Supervisor implements Supervision {
   async transact(driver: AsyncDriver, keys: InboxKey[], body: (tx: Connection, added: unknown) => Promise<void>): Promise<void> {
     this.#keys = keys;
     const abort = this.#abort;
+    let isClosing = false;
     const openAndRun = async (tx: Connection, opened: Row | undefined): Promise<void> => {
       this.#identity = opened ?? (await run(tx, () => this.#open(driver)));
       const added = this.#identity?.["added"];
@@ -125,6 +126,7 @@ export class Supervisor implements Supervision {
       if (driver.dialect === "postgres" && this.claims.length > 0 && !added) throw invalid("the driver must not rename the columns of results");
       await body(tx, added);
 
+      isClosing = true;
       const results = this.results();
       // On a session that was ended, this gives the clearer error.
       if (!this.closesAtCommit || this.#ending) await run(tx, () => this.#close(driver, opened !== undefined || this.seesTransactionEnd));
@@ -135,7 +137,11 @@ export class Supervisor implements Supervision {
     const explain = async (tx: Connection, error: unknown): Promise<never> => {
       // A session that is watched was ended together with its transaction.
       const mayWriteAlone = driver.dialect === "postgres" && this.hasCalledHandler && this.#isRunning && !this.seesTransactionEnd && !this.#ending;
-      throw mayWriteAlone ? await this.afterFailure(tx, () => explainFailure(error)) : error;
+      // A lost claim, or any other error of the closing statements, may have come after they had closed the cursor.
+      const mayHaveClosedCursor = isClosing && !hasMissedCursor(error);
+      // After a chained rollback, the handler's writes are in a transaction whose commits are deferred.
+      const needsProbe = mayWriteAlone && !mayHaveClosedCursor && !this.savepoint.hasChainedRollback;
+      throw needsProbe ? await this.afterFailure(tx, () => explainFailure(error)) : error;
     };
     let transaction: Promise<true> | undefined;
     let failure: { error: unknown } | undefined;

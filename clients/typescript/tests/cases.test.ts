@@ -125,7 +125,7 @@ async function runAll(t: TestContext, driver: Driver): Promise<void> {
   for (const entry of ["webhook", "drain", "worker"] as const) {
     if (entry === "worker") await running.start();
     for (const one of cases.map((given) => forDriver(given, name, dialect, client))) {
-      if (one.retry === "rejected" && !holds("reject", entry, name, dialect, client)) continue;
+      if ([one.first, one.retry].includes("rejected") && !holds("reject", entry, name, dialect, client)) continue;
       if (one.needs.map((need) => holds(need, entry, name, dialect, client)).includes(false)) continue;
       if (!isFull && !isQuick(one, entry)) continue;
       const exception = EXCEPTIONS[`${name} on ${dialect} ${one.name}`];

@@ -45,15 +45,22 @@ export const cases: Case[] = [
   },
   { name: "leaves a value in a batch", needs: ["batches"], steps: ["set context"], first: "applied", rows: ["after", "before"] },
   { name: "writes after a deadlock", needs: ["mysql2"], steps: ["swallow deadlock", "write b"], ...FAILS },
+  { name: "passes on a deadlock in its own error", needs: ["mysql"], steps: ["wrap deadlock"], ...FAILS },
+  { name: "rolls back, then throws", needs: ["deferred commits"], steps: ["write a", "rollback", "throw"], ...FAILS },
+  {
+    name: "is rolled back, then commits a transaction of its own and leaves another open",
+    needs: [],
+    steps: ["write a", "real rollback", "real begin", "write b", "real commit", "real begin"],
+    ...FAILS,
+    alone: ["b"],
+  },
 ];
 
-/** Gives the case its other outcome if the driver lets a write commit by itself after the case's rollback. */
+/** Gives the case its other outcome if the case's rollback ends the transaction, and the driver then still accepts statements. */
 export function forDriver(one: Case, name: string, dialect: Dialect, client: Client): Case {
   const isDeferred = one.steps.includes("rollback") && Boolean(client.commits);
   const refusesWrites = dialect === "postgres" ? /pg|Knex|Kysely|TypeORM|Sequelize/.test(name) : name === "Bun.SQL" && dialect === "sqlite";
-  if (!one.alone || isDeferred || refusesWrites) return one;
-
-  return { ...one, first: dialect === "postgres" ? "rejected" : "failed", retry: "rejected", rows: one.alone };
+  return !one.alone || isDeferred || refusesWrites ? one : { ...one, first: "rejected", rows: one.alone };
 }
 
 export function holds(need: string, entry: Entry, name: string, dialect: Dialect, client: Client): boolean {
@@ -72,6 +79,7 @@ export function holds(need: string, entry: Entry, name: string, dialect: Dialect
     batches: entry === "worker",
     "outer transaction": entry !== "worker",
     promises: !client.sync,
+    mysql: dialect === "mysql",
     mysql2: dialect === "mysql" && /mysql2|Knex|TypeORM|Sequelize/.test(name),
   }[need];
   return answer ?? assert.fail(`unknown need: ${need}`);
@@ -91,6 +99,14 @@ export function compile(steps: string[], { dialect, db, client, retried, backgro
   const isPostgres = dialect === "postgres";
   const write = (tx: Connection, row: string): unknown => client.execute(tx, `INSERT INTO effects (id) VALUES ('${row}')`);
   const ignoring = (call: () => unknown): Promise<unknown> => (async () => call())().catch(() => {});
+  async function deadlock(tx: Connection): Promise<void> {
+    await client.execute(tx, "UPDATE stock SET units = 1 WHERE id = 1");
+    // InnoDB rolls back the transaction that has written less.
+    await db.query("BEGIN");
+    await db.query(`INSERT INTO stock (id) VALUES ${Array.from({ length: 99 }, (_, n) => `(${n + 2})`)}`);
+    const rival = db.query("UPDATE stock SET units = 2 WHERE id = 1").then(() => db.query("ROLLBACK"));
+    await Promise.resolve(client.execute(tx, "INSERT INTO stock (id) VALUES (2)")).finally(() => rival);
+  }
   const known: Record<string, (tx: Connection) => unknown> = {
     throw: () => fail(),
     "throw connection error": () => fail(Object.assign(new Error("read ECONNRESET"), { code: "ECONNRESET" })),
@@ -121,17 +137,12 @@ export function compile(steps: string[], { dialect, db, client, retried, backgro
     },
     commit: (tx) => client.commits?.[0](tx),
     rollback: (tx) => (client.rollback ? client.rollback(tx) : client.execute(tx, "ROLLBACK")),
+    "real begin": (tx) => ignoring(() => client.execute(tx, "BEGIN /* not recognized */")),
     "real commit": (tx) => ignoring(() => client.execute(tx, "COMMIT /* not recognized */")),
     "real rollback": (tx) => ignoring(() => client.execute(tx, "ROLLBACK /* not recognized */")),
     "swallow error": (tx) => ignoring(() => client.execute(tx, "INSERT INTO stock VALUES (1, 0)")),
-    async "swallow deadlock"(tx) {
-      await client.execute(tx, "UPDATE stock SET units = 1 WHERE id = 1");
-      // InnoDB rolls back the transaction that has written less.
-      await db.query("BEGIN");
-      await db.query(`INSERT INTO stock (id) VALUES ${Array.from({ length: 99 }, (_, n) => `(${n + 2})`)}`);
-      const rival = db.query("UPDATE stock SET units = 2 WHERE id = 1").then(() => db.query("ROLLBACK"));
-      await Promise.all([rival, ignoring(() => client.execute(tx, "INSERT INTO stock (id) VALUES (2)"))]);
-    },
+    "swallow deadlock": (tx) => ignoring(() => deadlock(tx)),
+    "wrap deadlock": (tx) => deadlock(tx).catch((cause: unknown) => fail(new Error("wrapped", { cause }))),
     "break deferred constraint": (tx) => client.execute(tx, "INSERT INTO stock VALUES (2, 0)"),
     async "lose connection"(tx) {
       await client.execute(tx, isPostgres ? "LOCK stock" : "DO GET_LOCK(DATABASE(), 0)");

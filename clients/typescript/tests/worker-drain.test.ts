@@ -126,3 +126,16 @@ test("a barrier completes on PGlite, inside a transaction", { skip: !isFull && "
   });
   assert.equal(await worker.drain(), 0);
 });
+
+for (const driver of drivers.filter(({ dialect }) => dialect !== "sqlite")) {
+  test(`${driver.name}: a handler that rolls back and throws is not rejected on the test's own connection`, async (t) => {
+    const { worker, client, send: sendNow } = await shop(t, driver);
+    const draining = worker().subscribe("billing", "t", async (tx) => {
+      await client.execute(tx, "ROLLBACK");
+      throw new Error("on purpose");
+    });
+
+    await sendNow({ topic: "t" });
+    await assert.rejects(async () => client.transaction((tx) => draining.drain(tx)), { message: "on purpose" });
+  });
+}

@@ -12,13 +12,14 @@ export interface Replacement {
 }
 
 /** Returns a function that gives what to run instead of a statement, or undefined to run it as it is. */
-export function deferCommits(dialect: Dialect, savepoint = { isSet: false }): (sql: unknown) => Replacement | undefined {
+export function deferCommits(dialect: Dialect, savepoint = { isSet: false, hasChainedRollback: false }): (sql: unknown) => Replacement | undefined {
   return (sql) => {
     const verb = typeof sql === "string" && CONTROL.exec(sql)?.[1];
     if (!verb) return undefined;
     if (/rollback|abort/i.test(verb)) {
       if (savepoint.isSet) return { sql: `ROLLBACK TO ${SAVEPOINT}` };
       // The delivery will fail. The new transaction keeps later writes from committing alone.
+      savepoint.hasChainedRollback = true;
       return { sql: dialect === "sqlite" ? "ROLLBACK; BEGIN" : "ROLLBACK AND CHAIN" };
     }
     const release = savepoint.isSet ? `RELEASE ${SAVEPOINT}` : undefined;

@@ -61,8 +61,8 @@ export interface Supervision {
   readonly isolation: Isolation | undefined;
   /** How long the transaction may last, if it has a deadline. */
   readonly limitMs: number | undefined;
-  /** Whether the handler of the current message has made a deferred commit. */
-  readonly savepoint: { isSet: boolean };
+  /** Whether the handler of the current message has made a deferred commit, and whether its rollback has begun a new transaction. */
+  readonly savepoint: { isSet: boolean; hasChainedRollback: boolean };
   /** Set by a driver whose callbacks can fail after the commit. */
   hasCommitted: boolean;
   /** Names the transaction's session, if possible before its BEGIN, which can hang too. */

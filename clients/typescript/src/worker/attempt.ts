@@ -7,6 +7,7 @@ import type { Connection } from "../connection.js";
 import type { Delivery } from "../delivery.js";
 import type { Driver } from "../drivers/driver.js";
 import { Reject, RetryAfter, SendoffError } from "../errors.js";
+import { WentOn } from "../guard.js";
 import { BATCH_HEADER } from "../message.js";
 import { query, run } from "../operation.js";
 import { isReadOnlyError } from "../read-only.js";
@@ -30,6 +31,8 @@ export interface Resources {
   driver: Driver;
   /** For the transactions that the relay does not count. */
   turns: Turns;
+  /** The messages whose handlers have ended a shared transaction, by their inbox keys, until they come alone. */
+  rejections: Map<string, WentOn>;
 }
 
 /** `signal` is an own property, so that spreading keeps it. All contexts share its getter, and so their hidden class. */
@@ -202,7 +205,9 @@ export class Attempt {
   }
 
   async #transact(work: Work, discarded = 0): Promise<void> {
-    const { database, driver } = this.#resources;
+    this.#throwEarlierRejection();
+
+    const { database, driver, rejections } = this.#resources;
     const abort = this.#abort;
     const { consumer, deliveries, claims } = this.batch;
     const { timeoutMs, isolation, log } = this.subscriber;
@@ -213,7 +218,9 @@ export class Attempt {
     // It has timed out while it waited for its turn.
     if (abort.reason && this.subscriber.transaction) this.#failure = unstarted;
     abort.throwIfAborted();
+    let lastCalled: Delivery | undefined;
     const begin: Work = (tx, delivery) => {
+      lastCalled = delivery;
       this.#working = work(tx, delivery);
       return this.#working;
     };
@@ -221,6 +228,8 @@ export class Attempt {
     try {
       await unlessAborted(applied, abort);
     } catch (thrown) {
+      if (thrown instanceof WentOn && lastCalled && deliveries.length > 1) rejections.set(this.#keyOf(lastCalled), thrown);
+
       const wasAbandoned = Boolean(abort.reason);
       // A commit that was under way may still succeed.
       if (!(await within(CLEANUP_MS, applied.then(() => true, () => false))) && !supervisor.hasCommitted) {
@@ -241,6 +250,23 @@ export class Attempt {
       }
     }
     this.#hasCommitted = true;
+  }
+
+  /** The relay delivers each message of a failed batch again, but the writes of a handler that ended the transaction must not repeat. */
+  #throwEarlierRejection(): void {
+    const { rejections } = this.#resources;
+    const { deliveries } = this.batch;
+    if (rejections.size === 0) return;
+
+    for (const key of deliveries.map((delivery) => this.#keyOf(delivery))) {
+      const rejection = rejections.get(key);
+      if (deliveries.length === 1) rejections.delete(key);
+      if (rejection) throw rejection;
+    }
+  }
+
+  #keyOf({ source, id }: Delivery): string {
+    return JSON.stringify([this.batch.consumer, source, id]);
   }
 }
 

@@ -181,7 +181,7 @@ export class Worker<D extends Connection = Connection> {
     this.#options = { ...options };
     this.#log = options.logger === undefined ? print : logTo(options.logger);
     this.#concurrency = concurrency(driver, options.concurrency);
-    this.#resources = { database, driver, turns: new Turns(this.#concurrency) };
+    this.#resources = { database, driver, turns: new Turns(this.#concurrency), rejections: new Map() };
   }
 
   /** Whether the subscribers are registered and the relay can work. Use it for a readiness check. */

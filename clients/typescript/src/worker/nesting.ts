@@ -27,7 +27,7 @@ export function withTransactions(connection: Connection, driver: Driver, isNeste
       if (driver.dialect === "mysql" && supervision?.isolation) await control(setIsolation(supervision.isolation));
       await control(begin);
       try {
-        const result = await deferringCommits(driver.dialect, connection, work);
+        const result = await deferringCommits(driver.dialect, connection, work, supervision);
         await control(commit);
         return result;
       } catch (error) {
@@ -49,12 +49,12 @@ export function asPool(connection: Connection): Connection {
 }
 
 /** As in a worker, a handler's commit does not end a transaction of TypeORM, Knex, Sequelize, pg or mysql2. */
-function deferringCommits<T>(dialect: Dialect, connection: object, work: (tx: object) => Promise<T>): Promise<T> {
+function deferringCommits<T>(dialect: Dialect, connection: object, work: (tx: object) => Promise<T>, supervision?: Supervision): Promise<T> {
   const runner = runnerOf(connection);
   if (runner) return lendRunner(runner, work);
 
   const isOrm = "isCompleted" in connection || "afterCommit" in connection;
   if (isOrm && "commit" in connection) return without(connection, "commit", () => work(connection));
   const isPlain = "escapeLiteral" in connection || ("beginTransaction" in connection && !("promise" in connection));
-  return work(isPlain ? lend(dialect, connection as never) : connection);
+  return work(isPlain ? lend(dialect, connection as never, supervision) : connection);
 }
