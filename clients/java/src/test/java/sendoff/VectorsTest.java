@@ -162,6 +162,15 @@ class VectorsTest {
     }
 
     @Test
+    void aTopicPatternHasNoFalseWildcards() {
+        new Plan().answeredBy("orders", "orders.*.placed", "orders.>", "c++.builds");
+
+        for (String pattern : List.of("orders*", "orders>", "orders.#", "orders.+", "orders%")) {
+            assertTrue(refused("invalid", () -> new Plan().answeredBy(pattern)).getMessage().contains("is not a wildcard"), pattern);
+        }
+    }
+
+    @Test
     void badInputIsRefusedWithoutBeingQuoted() {
         for (String json : List.of("", "1,\"ok\":false", "[1,]", "[,1]", "[1 2]", "{1:2}", "{\"a\"}", "[}", "[", "01", "hush")) {
             assertFalse(refused("invalid", () -> new Plan().state(json)).getMessage().contains("hush"));
