@@ -63,19 +63,11 @@ def applies(case, driver, entry):
 
 
 def for_driver(case, driver):
-    """Gives the case its other outcome if the driver lets a write commit by itself after the case's rollback."""
-    if "rollback" in case["steps"]:
-        writes_alone = isinstance(driver, drivers.Asyncpg)
-    elif driver.dialect == "postgres":
-        writes_alone = "asyncpg" in driver.name or "psycopg2" in driver.name
-    else:
-        # Python's default mode begins a transaction before each write.
-        writes_alone = driver.dialect == "sqlite" and isinstance(driver, drivers.Django)
-
-    if "alone" not in case or not writes_alone:
+    """Gives the case its other outcome if its transaction ends. The client defers `rollback`, which asyncpg lacks."""
+    keeps_transaction = "rollback" in case["steps"] and not isinstance(driver, drivers.Asyncpg)
+    if "alone" not in case or keeps_transaction:
         return case
-    first = "rejected" if driver.dialect == "postgres" else "failed"
-    return case | {"first": first, "retry": "rejected", "rows": case["alone"]}
+    return case | {"first": "rejected", "retry": "rejected", "rows": case["alone"]}
 
 
 @contextmanager

@@ -1,6 +1,9 @@
 """A handler that commits, rolls back or closes the connection it was given."""
 
 import sqlite3
+import threading
+import traceback
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, nullcontext, suppress
 from operator import attrgetter
 
@@ -116,15 +119,106 @@ def test_a_commit_that_cannot_be_deferred_is_not_repeated(driver, store, autocom
 
 
 @modes
-def test_a_write_after_a_rollback_statement_is_not_repeated(driver, store, autocommit):
-    request = delivery("t")
-    for steps in ((1, "ROLLBACK", 2, ZeroDivisionError), (2,)):
-        with suppress(ZeroDivisionError, sqlite3.OperationalError):
-            # A sender does not retry a rejection.
-            if handler(driver, store, *steps, autocommit=autocommit)(*request) == 422:
-                break
+def test_a_write_after_a_rollback_statement_is_not_repeated(driver, store, autocommit, caplog):
+    assert handler(driver, store, 1, "ROLLBACK", 2, ZeroDivisionError, autocommit=autocommit)(*delivery("t")) == 422
+    assert "its later writes may have committed" in caplog.text
 
-    assert effects(store) == [2]
+
+@modes
+def test_a_handler_that_calls_rollback_and_raises_is_retried(driver, store, autocommit):
+    async def apply(connection, _):
+        await drivers.add_effect(driver, connection, 1)
+        if isinstance(driver, drivers.Django):
+            connection.set_rollback(True)
+        elif hasattr(connection, "rollback"):
+            await drivers.resolve(connection.rollback())
+        raise ZeroDivisionError
+
+    assert_is_retried(driver, store, drivers.handler(driver, store.url, apply, autocommit), ZeroDivisionError)
+
+
+@only(lambda driver: driver.name in ("sqlite3", "psycopg2"))
+def test_a_handler_that_rolls_back_the_real_connection_and_raises_is_retried(driver, store):
+    async def apply(connection, _):
+        # This cursor needs the real connection.
+        type(connection.cursor())(connection).execute("INSERT INTO effects VALUES (1)")
+        connection.rollback()
+        raise ZeroDivisionError
+
+    assert_is_retried(driver, store, drivers.handler(driver, store.url, apply), ZeroDivisionError)
+
+
+@drivers.slow
+@only(lambda driver: isinstance(driver, drivers.SqlAlchemy) and not driver.is_async)
+def test_a_handler_that_rolls_back_a_session_of_its_own_and_raises_is_retried(driver, store):
+    from sqlalchemy import text
+    from sqlalchemy.orm import Session
+
+    async def apply(connection, _):
+        session = Session(connection.connection() if driver.session else connection)
+        session.execute(text("INSERT INTO effects VALUES (1)"))
+        session.rollback()
+        raise ZeroDivisionError
+
+    assert_is_retried(driver, store, drivers.handler(driver, store.url, apply), ZeroDivisionError)
+
+
+@only(lambda driver: driver.dialect == "mysql")
+@pytest.mark.parametrize("reaction", ["none", "wrap", "group", "roll back"])
+def test_a_deadlock_that_propagates_is_retried(driver, store, reaction):
+    store.query("CREATE TABLE IF NOT EXISTS seats (n integer PRIMARY KEY)")
+
+    async def lose_deadlock(connection):
+        await drivers.resolve(driver.execute(connection, "INSERT INTO seats VALUES (0)"))
+        with drivers.plain_connection(store.url) as rival, ThreadPoolExecutor() as threads:
+            rival.begin()
+            # The server rolls back the transaction that has written less.
+            rival.cursor().executemany("INSERT INTO seats VALUES (%s)", [(n,) for n in range(1, 100)])
+            threads.submit(rival.cursor().execute, "INSERT INTO seats VALUES (0)")
+            await drivers.resolve(driver.execute(connection, "INSERT INTO seats VALUES (1)"))
+
+    async def apply(connection, _):
+        try:
+            await lose_deadlock(connection)
+        except Exception as error:
+            if reaction == "wrap":
+                raise KeyError from error
+            if reaction == "group":
+                raise drivers.group(error) from None
+            if reaction == "roll back":
+                await drivers.resolve(connection.rollback())
+            raise
+
+    error = assert_is_retried(driver, store, drivers.handler(driver, store.url, apply), Exception)
+    assert "Deadlock found" in "".join(traceback.format_exception(error))
+
+
+@only(lambda driver: driver.name == "pymysql")
+def test_handlers_that_go_on_after_rollbacks_at_the_same_time_are_all_rejected(driver, store, monkeypatch):
+    both_have_looked, record = threading.Barrier(2), sendoff._guard.record
+
+    async def record_together(*arguments):
+        # Each has locked the gap where the markers were, so the two inserts deadlock.
+        both_have_looked.wait(drivers.PATIENCE_SECONDS)
+        return await record(*arguments)
+
+    patch_guard = threading.Barrier(2, lambda: monkeypatch.setattr(sendoff._guard, "record", record_together))
+
+    async def apply(connection, _):
+        connection.cursor().execute("ROLLBACK")
+        patch_guard.wait(drivers.PATIENCE_SECONDS)
+
+    handle = drivers.handler(driver, store.url, apply)
+    with ThreadPoolExecutor() as threads:
+        assert list(threads.map(lambda _: handle(*delivery("t")), range(2))) == [422, 422]
+
+
+def assert_is_retried(driver, store, failing_handler, error_class):
+    request = delivery("t")
+    with pytest.raises(error_class) as raised:
+        failing_handler(*request)
+    assert (handler(driver, store, 2)(*request), effects(store)) == (204, [2])
+    return raised.value
 
 
 @only(lambda driver: driver.name == "pymysql")
@@ -147,8 +241,7 @@ def test_a_failure_keeps_the_record_of_a_concurrent_delivery(driver, store):
         connection.cursor().execute("ROLLBACK")
         assert other(*request) == 204
 
-    with pytest.raises(sendoff.NotInTransaction):
-        drivers.handler(driver, store.url, lose_a_deadlock)(*request)
+    assert drivers.handler(driver, store.url, lose_a_deadlock)(*request) == 422
     assert (other(*request), effects(store)) == (204, [1])
 
 

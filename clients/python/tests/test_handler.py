@@ -68,18 +68,13 @@ def test_a_lost_transaction_is_not_reported_as_success(driver, store, autocommit
             sql = "SELECT 1 / 0" if driver.dialect == "postgres" else "ROLLBACK"
             await drivers.resolve(driver.execute(connection, sql))
 
-    request = delivery("t")
-    with pytest.raises(Exception, match="transaction"):
-        drivers.handler(driver, store.url, careless, autocommit)(*request)
+    handle, request = drivers.handler(driver, store.url, careless, autocommit), delivery("t")
+    if driver.dialect == "postgres":
+        with pytest.raises(Exception, match="transaction"):
+            handle(*request)
+    else:
+        assert handle(*request) == 422
     assert effects(store) == 0
-
-    # There, a later write would have committed by itself, so the message is not run again.
-    is_always_explicit = isinstance(driver, drivers.Django) or driver.mode == "autocommit-option"
-    writes_alone = driver.dialect == "sqlite" and (
-        is_always_explicit or (autocommit and not isinstance(driver, drivers.SqlAlchemy))
-    )
-    status = drivers.handler(driver, store.url, lambda connection, _: add_effect(driver, connection))(*request)
-    assert (status, effects(store)) == ((422, 0) if writes_alone else (204, 1))
 
 
 @pytest.mark.parametrize("driver", drivers.PLAIN[2:], ids=["sqlite3"])

@@ -14,13 +14,14 @@ from . import _stand_in
 from ._atomic_blocks import refusing_open_blocks
 from ._constraints import DeferredConstraints
 from ._drivers import Database, database, package_names, run, session_connection
-from ._errors import NotInTransaction
+from ._errors import NotInTransaction, has_sqlstate
 from ._listeners import CommittedObjects, call_before_commit, intercepted
 from ._routing import as_if_flushing
 
 Step = Callable[..., Coroutine[Any, Any, Any]]
 
 _SAVEPOINT = "SAVEPOINT sendoff_commit"
+_NO_SUCH_SAVEPOINT = "3B001"
 
 # Begins the commit at the running handler's end. The worker calls it early, so that `around` covers it.
 prepare_commit: ContextVar[Step] = ContextVar("sendoff.prepare_commit")
@@ -68,11 +69,21 @@ async def _deferring(db: Database, target: Any) -> AsyncIterator[None]:
             await call(savepoint.prepare)
         await call(savepoint.finish)
     except BaseException:
-        with suppress(Exception):
+        with suppress(Exception), _noting_lost_savepoint(db):
             await call(savepoint.abort)
         raise
     finally:
         prepare_commit.reset(token)
+
+
+@contextmanager
+def _noting_lost_savepoint(db: Database) -> Iterator[None]:
+    """This error aborts whatever transaction followed the handler's, so the guard can no longer ask the server."""
+    try:
+        yield
+    except Exception as error:
+        db.has_lost_savepoint |= has_sqlstate(error, _NO_SUCH_SAVEPOINT)
+        raise
 
 
 class _Savepoint:
@@ -152,6 +163,7 @@ class _SessionSavepoint(_Savepoint):
 
     def __init__(self, target: Any, transaction: Any) -> None:
         super().__init__(target)
+        self._transaction = transaction
         self._is_prepared = False
         self._follows_another = transaction.committed_objects is not None
         self._objects = transaction.committed_objects = transaction.committed_objects or CommittedObjects()
@@ -193,7 +205,11 @@ class _SessionSavepoint(_Savepoint):
         savepoint = self.bound.get_nested_transaction()
         try:
             # The first listeners have run, and the others wait for the real commit.
-            with intercepted(self.target, "before_commit"), intercepted(self.target, "after_commit"):
+            with (
+                intercepted(self.target, "before_commit"),
+                intercepted(self.target, "after_commit"),
+                _noting_lost_savepoint(self._transaction),
+            ):
                 self.nested.commit()
         except Exception:
             if savepoint is None or savepoint.is_active or self.bound.get_nested_transaction() is not savepoint:

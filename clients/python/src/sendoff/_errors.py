@@ -53,6 +53,8 @@ class Reject(SendoffError):
 
     code = "rejected"
     _is_undecodable = False
+    # The handler must not run again, even if its message shared a transaction.
+    _is_final = False
 
 
 def undecodable(reason: str) -> Reject:
@@ -113,6 +115,10 @@ def sqlstate(error: Exception) -> object:
         case [{"C": str(pg8000_code)}]:
             return pg8000_code
     return getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
+
+
+def has_sqlstate(error: Exception, code: str) -> bool:
+    return any(sqlstate(cause) == code for cause in causes(error))
 
 
 def members(error: BaseException) -> Sequence[BaseException]:

@@ -1,12 +1,12 @@
 """Keeps a retry from repeating writes if a transaction ends inside a handler, as by COMMIT, ROLLBACK or MySQL's DDL."""
 
 import re
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 
 from ._claims import Claims, check_claims
-from ._drivers import Database
-from ._errors import NotInTransaction, Reject, SendoffError, causes, sqlstate
+from ._drivers import Database, package_names
+from ._errors import NotInTransaction, Reject, SendoffError, has_sqlstate, members
 from ._inbox import record
 from ._message import Message
 
@@ -15,10 +15,12 @@ _FORBID_COMMIT = (
     "DECLARE sendoff_handler CURSOR WITH HOLD FOR "
     "SELECT current_setting('a Sendoff handler must not run COMMIT, so its transaction was rolled back')"
 )
+_ALLOW_COMMIT = "CLOSE sendoff_handler"
 _SAVEPOINT = "SAVEPOINT sendoff_handler"
-_NO_ACTIVE_TRANSACTION = "25P01"
+_NO_SUCH_CURSOR = "34000"
 _RECORD = "WHERE consumer = ? AND source = ? AND id = ?"
 _CONSUMER_BYTES_MAX = 255
+_CHAINED_ERRORS_MAX = 16
 # The errors with which a database rolls a transaction back by itself.
 _ROLLBACK_ERROR = re.compile(
     "must not run COMMIT|Deadlock found|Record has changed|Lock wait timeout|disk is full|disk I/O error|interrupted"
@@ -28,50 +30,53 @@ _ROLLED_BACK = "the handler's transaction was rolled back, as after an ignored d
 _WROTE_ALONE = (
     "the handler ended its transaction, so its later writes may have committed; check them, and requeue the message"
 )
-_COMMITTED_EARLIER = (
-    "an earlier attempt may have committed some of its writes; "
-    "check them, and requeue the message or delete its inbox row for the consumer "
-)
+_COMMITTED_EARLIER = "an earlier attempt may have committed some of its writes; check them, and requeue the message"
+_OR_DELETE_MARKER = " or delete its inbox row for the consumer "
 
 
-def guard(db: Database, consumer: str, message: Message, claims: Claims) -> AbstractAsyncContextManager[None]:
+def guard(
+    db: Database, consumer: str, message: Message, claims: Claims, may_stand_in: bool
+) -> AbstractAsyncContextManager[None]:
     """Use it once the message is admitted. Raises if a commit would lack the handler's work, or a claim is lost."""
-    return _forbid_commit(db, claims) if db.dialect == "postgres" else _mark_running(db, consumer, message, claims)
+    has_called_rollback = _watch_rollback_calls(db, may_stand_in)
+    if db.dialect == "postgres":
+        return _forbid_commit(db, claims, has_called_rollback)
+    return _mark_running(db, consumer, message, claims, has_called_rollback)
 
 
 @asynccontextmanager
-async def _forbid_commit(db: Database, claims: Claims) -> AsyncIterator[None]:
+async def _forbid_commit(db: Database, claims: Claims, has_called_rollback: Callable[[], bool]) -> AsyncIterator[None]:
     await db.execute(_FORBID_COMMIT)
 
     try:
         yield
-        await _allow_commit(db, claims)
     except Exception as error:
-        if _may_have_gone_on(error) and await _commits_each_statement(db):
-            raise Reject(_WROTE_ALONE) from error
+        if not _passes_on_rollback(error) and await _has_lost_cursor(db) and not has_called_rollback():
+            raise _final_rejection(_WROTE_ALONE) from error
         raise
 
-
-async def _allow_commit(db: Database, claims: Claims) -> None:
     try:
-        await check_claims(db, claims, after="CLOSE sendoff_handler")
+        await check_claims(db, claims, after=_ALLOW_COMMIT)
     except SendoffError:
         raise
     except Exception as error:
+        if db.has_lost_savepoint or has_sqlstate(error, _NO_SUCH_CURSOR):
+            raise _final_rejection(_WROTE_ALONE) from error
         raise NotInTransaction(_ROLLED_BACK) from error
 
 
-async def _commits_each_statement(db: Database) -> bool:
-    """This asks the server, because psycopg2 does not notice a ROLLBACK statement."""
+async def _has_lost_cursor(db: Database) -> bool:
     try:
-        await db.execute(_SAVEPOINT)
+        await db.execute(_ALLOW_COMMIT)
     except Exception as error:  # noqa: BLE001
-        return any(sqlstate(cause) == _NO_ACTIVE_TRANSACTION for cause in causes(error))
+        return db.has_lost_savepoint or has_sqlstate(error, _NO_SUCH_CURSOR)
     return False
 
 
 @asynccontextmanager
-async def _mark_running(db: Database, consumer: str, message: Message, claims: Claims) -> AsyncIterator[None]:
+async def _mark_running(
+    db: Database, consumer: str, message: Message, claims: Claims, has_called_rollback: Callable[[], bool]
+) -> AsyncIterator[None]:
     """MySQL and SQLite cannot refuse a commit, so a marker replaces the record meanwhile. Its key stays locked.
 
     An early commit stores the marker, and an attempt that finds it refuses the message.
@@ -80,18 +85,23 @@ async def _mark_running(db: Database, consumer: str, message: Message, claims: C
     key = (message.source, message.id)
 
     if not await record(db, marker, *key):
-        raise Reject(_COMMITTED_EARLIER + marker)
+        raise Reject(_COMMITTED_EARLIER + _OR_DELETE_MARKER + marker)
     await db.execute(f"DELETE FROM sendoff_inbox {_RECORD}", consumer, *key)
 
+    is_known_to_have_ended = False
     try:
         yield
         if await db.execute(f"UPDATE sendoff_inbox SET consumer = ? {_RECORD}", consumer, marker, *key) != 1:
+            # The insert below cannot be trusted to show this too, because it can deadlock with another attempt's.
+            is_known_to_have_ended = True
             raise NotInTransaction(_ROLLED_BACK)
     except Exception as error:
-        # After a rollback, this commits by itself exactly if the handler's later writes did.
-        if _may_have_gone_on(error):
-            with suppress(Exception):
-                await record(db, marker, *key)
+        has_lost_marker = not _passes_on_rollback(error) and await _has_lost_marker(db, marker, message)
+        if is_known_to_have_ended or (has_lost_marker and not has_called_rollback()):
+            if db.dialect == "sqlite":
+                # With `autocommit=False`, sqlite3's rollback would fail outside a transaction, and hide the rejection.
+                await db.execute(_SAVEPOINT)
+            raise _final_rejection(_WROTE_ALONE + _OR_DELETE_MARKER + marker) from error
         raise
 
     if db.dialect == "sqlite":
@@ -100,9 +110,47 @@ async def _mark_running(db: Database, consumer: str, message: Message, claims: C
     await check_claims(db, claims)
 
 
-def _may_have_gone_on(error: Exception) -> bool:
+async def _has_lost_marker(db: Database, marker: str, message: Message) -> bool:
+    """Inserts the marker again, which adds a row only after a rollback."""
+    with suppress(Exception):
+        return await record(db, marker, message.source, message.id)
+    return False
+
+
+def _passes_on_rollback(error: BaseException | None, depth: int = _CHAINED_ERRORS_MAX) -> bool:
     """A handler that passes on the error of a rollback has written nothing after it."""
+    if error is None or depth == 0:
+        return False
+
     # An application's exception may fail to print.
     with suppress(Exception):
-        return not any(_ROLLBACK_ERROR.search(str(cause)) for cause in causes(error))
-    return True
+        if _ROLLBACK_ERROR.search(str(error)):
+            return True
+
+    # After a deadlock, a rollback to a savepoint fails too, and its error has the deadlock only as its context.
+    inner_errors = (*members(error), error.__cause__ or error.__context__)
+    return any(_passes_on_rollback(inner, depth - 1) for inner in inner_errors)
+
+
+def _watch_rollback_calls(db: Database, may_stand_in: bool) -> Callable[[], bool]:
+    """Some calls of `rollback` cannot be deferred. A handler that makes one and then raises is still retried.
+
+    The returned function tells whether such a call may have ended the transaction. Call it after a further statement.
+    """
+    if hasattr(db, "bound"):
+        # A session that the handler opens on a SQLAlchemy connection rolls that connection's transaction back.
+        connection = getattr(db.bound, "sync_connection", db.bound)
+        guarded = connection.get_transaction()
+        return lambda: connection.get_transaction() is not guarded
+
+    packages = package_names(db.connection)
+    if "psycopg2" in packages:
+        # It begins a new transaction after its own `rollback`, but does not notice a ROLLBACK statement.
+        return lambda: bool(db.connection.info.transaction_status)
+    return lambda: "sqlite3" in packages and not may_stand_in and db.connection.in_transaction
+
+
+def _final_rejection(reason: str) -> Reject:
+    rejection = Reject(reason)
+    rejection._is_final = True
+    return rejection

@@ -3,8 +3,15 @@
 import copy
 import inspect
 import threading
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack, nullcontext, suppress
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    AsyncExitStack,
+    contextmanager,
+    nullcontext,
+    suppress,
+)
 from typing import Any
 
 from . import _values
@@ -12,7 +19,7 @@ from ._calls import Apply, call, check_runs
 from ._claims import Claims, check_claims
 from ._commits import defer_commits
 from ._drivers import Database, check_synchronous, database, package_names, resolve, writable
-from ._errors import InvalidInput
+from ._errors import InvalidInput, Reject
 from ._guard import guard
 from ._inbox import record
 from ._late import tolerating
@@ -117,6 +124,7 @@ class Consumer:
         self._apply = check_runs(apply)
         self._after: After | None = None
         self._needs_real_connection = threading.Event()
+        self._final_rejections: dict[tuple[str, str], Reject] = {}
 
     def variant(self, name: str, apply: Apply, after: After) -> Consumer:
         """Another name and wrapper for the same handler."""
@@ -156,15 +164,32 @@ class Consumer:
             if not await record(await writable(db.connection), self.name, message.source, message.id):
                 await check_claims(db, claims)
                 continue
-            guarded = guard(db, self.name, message, claims)
-            async with guarded, defer_commits(connection, db, not self._needs_real_connection.is_set()) as given:
-                attempt.calling()
-                await call(self._apply, given, message)
+
+            may_stand_in = not self._needs_real_connection.is_set()
+            with self._keeping_final_rejection(message, is_shared=len(messages) > 1):
+                guarded = guard(db, self.name, message, claims, may_stand_in)
+                async with guarded, defer_commits(connection, db, may_stand_in) as given:
+                    attempt.calling()
+                    await call(self._apply, given, message)
+
             if self._after:
                 await self._after(db, message)
             applied.append(message)
 
         await attempt.keep_results(db, applied)
+
+    @contextmanager
+    def _keeping_final_rejection(self, message: Message, is_shared: bool) -> Iterator[None]:
+        """After a shared transaction fails, the relay sends each message again. Only then can one be quarantined."""
+        key = message.source, message.id
+        try:
+            if earlier := self._final_rejections.pop(key, None):
+                raise earlier
+            yield
+        except Reject as rejection:
+            if is_shared and rejection._is_final:
+                self._final_rejections[key] = rejection
+            raise
 
 
 class StrictStack(AsyncExitStack):

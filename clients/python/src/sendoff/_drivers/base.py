@@ -82,6 +82,8 @@ class Database:
         # Whether `transaction` has really committed. Inside a caller's transaction it may only release a savepoint.
         self.committed = False
         self.errors_after_commit: list[Exception] = []
+        # PostgreSQL did not find the savepoint of a handler, so the handler's transaction has ended.
+        self.has_lost_savepoint = False
 
     @property
     def driver(self) -> Any:
