@@ -31,11 +31,20 @@ final class Admission {
      * An early commit stores the marker, and an attempt that finds it refuses the message.
      */
     int markRunning(Database db) throws SQLException {
-        if (!insert(db, marker)) {
-            throw SendoffException.reject("an earlier attempt may have committed some of its writes; "
-                + "check them, and requeue the message or delete its inbox row for the consumer " + marker);
+        if (!insertMarker(db)) {
+            throw SendoffException.reject("an earlier attempt may have committed some of its writes; " + advice(db));
         }
         return db.update("DELETE FROM sendoff_inbox" + ROW, key);
+    }
+
+    /** Returns false if the marker exists. */
+    boolean insertMarker(Database db) throws SQLException {
+        return insert(db, marker);
+    }
+
+    /** What an operator does with a message whose handler may have committed some writes. */
+    String advice(Database db) {
+        return "check them, and requeue the message" + (db.isPostgres() ? "" : " or delete its inbox row for the consumer " + marker);
     }
 
     /** Returns false if the marker was rolled back. */

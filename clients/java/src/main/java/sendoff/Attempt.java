@@ -285,7 +285,7 @@ final class Attempt {
         var handled = new ArrayList<Delivery>(); // Without duplicates, which keep their first result.
         do {
             Delivery delivery = waiting.element();
-            sendoff.handle(Json.field(line, "consumer"), delivery.message(), message -> {
+            applyOnce(delivery, message -> {
                 failure = "failed";
                 hasBegunWork = true;
                 work.apply(delivery);
@@ -300,6 +300,18 @@ final class Attempt {
             for (Delivery delivery : handled) delivery.keepResult(db);
             return null;
         });
+    }
+
+    private void applyOnce(Delivery delivery, Sendoff.Handler<Exception> work) throws Exception {
+        try {
+            SendoffException earlier = worker.finalRejections.remove(delivery.seq());
+            if (earlier != null) throw earlier;
+
+            sendoff.handle(Json.field(line, "consumer"), delivery.message(), work);
+        } catch (SendoffException error) {
+            if (error.isFinal() && deliveries.size() > 1) worker.finalRejections.put(delivery.seq(), error);
+            throw error;
+        }
     }
 
     private void noteLostConnection() {

@@ -5,12 +5,14 @@ import static java.util.stream.Collectors.joining;
 import java.sql.SQLException;
 import java.util.Map;
 import java.util.Objects;
+import java.util.regex.Pattern;
 import java.util.stream.Stream;
 
 /** Describes an exception to the relay, which removes values and cuts long strings. */
 final class Failure {
     /** Causes can form a cycle. */
     private static final int CAUSES_MAX = 16;
+    private static final Pattern ROLLBACK_ERROR = Pattern.compile("Deadlock found|Record has changed|Lock wait timeout");
 
     private Failure() {}
 
@@ -28,6 +30,11 @@ final class Failure {
 
     static boolean isLostConnection(Throwable error) {
         return chain(error).anyMatch(each -> each instanceof SQLException sql && String.valueOf(sql.getSQLState()).matches("08.*|57P0.*"));
+    }
+
+    /** Whether the database has rolled the transaction back with this error, so that nothing was written afterwards. */
+    static boolean isRollback(Throwable error) {
+        return chain(error).anyMatch(each -> ROLLBACK_ERROR.matcher(text(each)).find());
     }
 
     /** MySQL's code 1290 also stands for other options, so only its text tells. */

@@ -153,6 +153,11 @@ public final class JtaTransactions implements Transactions {
         return status() != Status.STATUS_NO_TRANSACTION;
     }
 
+    @Override
+    public Object activeTransaction() {
+        return status() == Status.STATUS_ACTIVE ? unchecked(manager::getTransaction) : null;
+    }
+
     /** Null unless this class began the thread's transaction. REQUIRES_NEW may have suspended such a one. */
     private Owned currentOwn() {
         Owned own = owned.get();

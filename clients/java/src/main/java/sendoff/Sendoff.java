@@ -240,6 +240,7 @@ public final class Sendoff {
                 try {
                     handler.apply(message);
                 } catch (Throwable error) {
+                    // This is retried even if the transaction has ended, because the handler may only have called rollback().
                     try {
                         read(guard::release);
                     } catch (RuntimeException second) {
@@ -247,10 +248,9 @@ public final class Sendoff {
                     }
                     throw error;
                 }
-                if (write(guard::finish)) return true;
+                finish(guard);
             }
-            throw new SendoffException("no_transaction",
-                "the handler's transaction was rolled back; do not commit, roll back or swallow database errors");
+            return true;
         });
         if (needsSweep.get()) InboxSweep.runInOwnTransaction(this);
         return isNew;
@@ -267,6 +267,22 @@ public final class Sendoff {
 
     <T> T write(Call<Database, T> call) {
         return translated(() -> transactions.write(connection -> call.on(Database.of(transactions, connection, schema))));
+    }
+
+    private void finish(Guard guard) {
+        try {
+            if (write(guard::finish)) return;
+            throw new SendoffException("no_transaction",
+                "the handler's transaction was rolled back; do not commit, roll back or swallow database errors");
+        } catch (RuntimeException failure) {
+            Optional<SendoffException> rejection = Optional.empty();
+            try {
+                rejection = read(db -> guard.rejectionAfter(db, failure));
+            } catch (RuntimeException second) {
+                failure.addSuppressed(second);
+            }
+            throw rejection.isPresent() ? rejection.get() : failure;
+        }
     }
 
     private Optional<MessageDetails> details(Object id, String messageSource, boolean withBodies) {

@@ -16,6 +16,7 @@ public final class SendoffException extends RuntimeException {
     private static final long serialVersionUID = 1;
     private final String code;
     private boolean isUndecodable;
+    private boolean isFinal;
 
     public SendoffException(String code, String detail) {
         super(code + ": " + detail);
@@ -32,6 +33,18 @@ public final class SendoffException extends RuntimeException {
         var rejection = reject(reason);
         rejection.isUndecodable = true;
         return rejection;
+    }
+
+    /** Rejects a message whose handler must not run again, even if the message shared a transaction. */
+    static SendoffException rejectFinally(String reason, Throwable cause) {
+        var rejection = reject(reason);
+        rejection.isFinal = true;
+        rejection.initCause(cause);
+        return rejection;
+    }
+
+    boolean isFinal() {
+        return isFinal;
     }
 
     /** Stable, unlike the text. For {@code database}, the cause is an {@link SQLException}. */

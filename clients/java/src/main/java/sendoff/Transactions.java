@@ -65,6 +65,11 @@ public interface Transactions {
         return false;
     }
 
+    /** For a manager that lets a handler end or replace its transaction: the one that is active, or null. */
+    default Object activeTransaction() {
+        return null;
+    }
+
     /** Returns the exception to throw for a {@code database} error. */
     default RuntimeException translate(SendoffException error) {
         return error;

@@ -34,6 +34,8 @@ public final class Worker implements AutoCloseable {
     final Sendoff sendoff;
     final Isolator isolator;
     final Map<String, Subscriber> subscribers = new LinkedHashMap<>();
+    /** By the delivery's seq. After a shared transaction fails, the relay sends each message again. Only then can one be quarantined. */
+    final Map<Long, SendoffException> finalRejections = new ConcurrentHashMap<>();
     Spans spans;
     /** For {@link #drain}. */
     private final AtomicReference<CompletableFuture<Throwable>> firstError = new AtomicReference<>();

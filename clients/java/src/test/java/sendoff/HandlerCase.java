@@ -136,17 +136,23 @@ class HandlerCase {
         return access == Access.JPA && list("steps").contains("swallow error");
     }
 
+    /** Whether the case has its outcome {@code alone}. Spring's usual rollback only marks the transaction. */
+    private boolean endsTransaction() {
+        return spec.has("alone") && (access == Access.PLAIN || !list("steps").contains("rollback"));
+    }
+
     String expected() {
+        if (endsTransaction()) return "rejected";
         return isDoomedByJpa() ? "failed" : spec.get("first").asText();
     }
 
-    /** What a later delivery reports. No case has its outcome {@code alone}, because JDBC begins again after a rollback. */
+    /** What a later delivery reports. */
     String retry() {
         return spec.path("retry").asText("applied");
     }
 
     void assertRows() {
-        assertEquals(isDoomedByJpa() ? List.of("retry") : list("rows"),
+        assertEquals(isDoomedByJpa() ? List.of("retry") : list(endsTransaction() ? "alone" : "rows"),
             observer.queryForList("SELECT name FROM " + table + " ORDER BY name", String.class));
     }
 
@@ -202,8 +208,11 @@ class HandlerCase {
                 else new TransactionTemplate(manager).executeWithoutResult(TransactionStatus::setRollbackOnly);
             }
             case "real commit" -> {
-                if (fixture.isPostgres) assertThrows(DataAccessException.class, () -> jdbc.execute("COMMIT"));
-                else jdbc.execute("COMMIT");
+                try {
+                    jdbc.execute("COMMIT");
+                } catch (DataAccessException refusal) {
+                    if (!fixture.isPostgres) throw refusal;
+                }
             }
             case "real rollback" -> jdbc.execute("ROLLBACK");
             case "swallow error" -> assertThrows(RuntimeException.class, () -> insert("(name) VALUES (NULL)"));

@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTimeoutPreemptively;
 import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assumptions.assumeFalse;
 import static org.junit.jupiter.api.Assumptions.assumeTrue;
 import static sendoff.Database.text;
 import static sendoff.VectorsTest.refused;
@@ -43,6 +44,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Phaser;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
@@ -64,6 +66,7 @@ import org.springframework.dao.ConcurrencyFailureException;
 import org.springframework.dao.DataAccessException;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
+import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.jdbc.datasource.DelegatingDataSource;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.jdbc.datasource.SingleConnectionDataSource;
@@ -317,14 +320,64 @@ abstract class Suite extends Fixture {
     }
 
     @Test
-    void aHandlerThatLostItsTransactionFails() {
+    void aHandlerThatRollsBackAndThrowsIsRetried() throws Exception {
         var message = unique();
-        // MySQL rolls back like this at a deadlock.
-        refused("no_transaction", () -> sendoff.handle("billing", message, same -> jdbc.execute("ROLLBACK")));
-        for (String sql : isPostgres ? List.of("SELECT 1 / 0", "COMMIT") : List.<String>of()) {
-            refused("no_transaction", () -> sendoff.handle("billing", message,
-                same -> assertThrows(DataAccessException.class, () -> jdbc.execute(sql))));
+        try (var connection = jdbc.getDataSource().getConnection()) {
+            assertThrows(IOException.class, () -> Sendoff.on(connection, "shop").handle("billing", message, _ -> {
+                connection.rollback();
+                throw new IOException();
+            }));
         }
+        assertThrows(IOException.class, () -> sendoff.handle("billing", message, same -> {
+            DataSourceUtils.getConnection(jdbc.getDataSource()).rollback();
+            throw new IOException();
+        }));
+        assertAppliedOnceOnRetry(message);
+    }
+
+    @Test
+    void aHandlerThatRollsBackAndTurnsAutoCommitOnIsRejected() throws Exception {
+        try (var connection = jdbc.getDataSource().getConnection()) {
+            var rejection = refused("rejected", () -> Sendoff.on(connection, "shop").handle("billing", unique(), _ -> {
+                connection.rollback();
+                connection.setAutoCommit(true);
+            }));
+            assertTrue(rejection.getMessage().contains("its later writes may have committed"));
+            assertEquals(!isPostgres, rejection.getMessage().endsWith("for the consumer _running.billing"));
+        }
+    }
+
+    @Test
+    void aDeadlockAfterTheHandlerHasReturnedIsRetried() throws Exception {
+        assumeFalse(isPostgres, "a deadlock does not end PostgreSQL's transaction");
+        var message = unique();
+        var hasReturned = new AtomicBoolean();
+
+        try (var connection = jdbc.getDataSource().getConnection()) {
+            // This imitates JPA, whose pending updates run before the guard's last statement.
+            var flushing = new Transactions() {
+                private final Transactions plain = new JdbcTransactions(connection);
+
+                @Override
+                public <T> T read(Call<Connection, T> call) throws SQLException {
+                    return plain.read(call);
+                }
+
+                @Override
+                public <T> T write(Call<Connection, T> call) throws SQLException {
+                    if (!hasReturned.get()) return plain.write(call);
+                    connection.rollback();
+                    throw new SQLException("Deadlock found when trying to get lock", "40001");
+                }
+
+                @Override
+                public <T, E extends Exception> T atomically(Work<T, E> work) throws E {
+                    return plain.atomically(work);
+                }
+            };
+            refused("database", () -> new Sendoff(flushing, "shop", "sendoff").handle("billing", message, _ -> hasReturned.set(true)));
+        }
+
         assertAppliedOnceOnRetry(message);
     }
 
