@@ -60,7 +60,7 @@ export const cases: Case[] = [
 export function forDriver(one: Case, name: string, dialect: Dialect, client: Client): Case {
   const isDeferred = one.steps.includes("rollback") && Boolean(client.commits);
   const refusesWrites = dialect === "postgres" ? /pg|Knex|Kysely|TypeORM|Sequelize/.test(name) : name === "Bun.SQL" && dialect === "sqlite";
-  return !one.alone || isDeferred || refusesWrites ? one : { ...one, first: "rejected", rows: one.alone };
+  return !one.alone || isDeferred || refusesWrites || client.refusesAfterEnd ? one : { ...one, first: "rejected", rows: one.alone };
 }
 
 export function holds(need: string, entry: Entry, name: string, dialect: Dialect, client: Client): boolean {

@@ -15,6 +15,8 @@ export interface Client<D = Connection, Tx = Connection> {
   /** The driver's ways to commit, if a handler can defer them. */
   commits?: ((tx: Tx) => unknown)[];
   rollback?(tx: Tx): unknown;
+  /** Set if its version, and not its name, tells that it refuses statements after a transaction's end. */
+  refusesAfterEnd?: boolean;
   afterCommit?(tx: Tx, callback: () => Promise<void>): unknown;
   /** Ways to write an effect through something that was made from the transaction before `late` resolves. */
   builders?: ((tx: Tx, late: () => Promise<string>) => unknown)[];

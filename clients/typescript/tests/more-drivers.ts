@@ -30,6 +30,8 @@ import { sqlitePath } from "./support.ts";
 const INSERT = "INSERT INTO effects (id) VALUES ('late')";
 // Without a timeout, Postgres.js 3 waits for ever for a connection that was lost during a query.
 const END = { timeout: 5 };
+// A query is not sent until it is awaited.
+const isPostgresJs3 = !("connection" in postgres().unsafe("SELECT 1"));
 const pgEffects = pgTable("effects", { id: pgText("id") });
 const mysqlEffects = mysqlCore.mysqlTable("effects", { id: mysqlCore.text("id") });
 
@@ -193,6 +195,7 @@ export const drivers: Driver[] = [
         transaction: (work) => db.transaction(async (tx) => work(tx)),
         execute: (tx, sql) => tx.execute(sql),
         builders: [async (tx, late) => tx.insert(pgEffects).values({ id: await late() })],
+        refusesAfterEnd: isPostgresJs3,
         close: () => db.$client.end(END),
       });
     },
@@ -265,6 +268,7 @@ export const drivers: Driver[] = [
           (tx, late) => lazily(tx`INSERT INTO effects (id) VALUES ('late')`, late),
           (tx, late) => tx.savepoint((inner) => lazily(inner.unsafe(INSERT), late)),
         ],
+        refusesAfterEnd: isPostgresJs3,
         close: () => db.end(END),
       });
     },

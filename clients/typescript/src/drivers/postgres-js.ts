@@ -1,6 +1,7 @@
 import { setTimeout } from "node:timers/promises";
 import { transactionEnded } from "../errors.js";
 import { type AsyncDriver, guarded, nativeSql, type Row, type Supervision, type Value } from "./driver.js";
+import { COMMIT_REFUSED } from "./session.js";
 
 /** It runs when it is first awaited, by calling `handler`. */
 interface Query extends Promise<Row[]> {
@@ -42,6 +43,10 @@ function transact<T>(sql: PostgresJs, work: (tx: object, opened?: Row) => Promis
     isHeld = () => connection.reserved === reserved;
     return true;
   }
+  /** Version 3 reports a refused commit before it learns that the transaction has ended, and would send a write in between. */
+  function onError(error: Error): void {
+    if (String(Object(error).message).includes(COMMIT_REFUSED)) isWorking = false;
+  }
   const run = async (tx: PostgresJs): Promise<T> => {
     const query = tx.unsafe(supervision.opening, [], { onexecute });
     isVersion3 = !("connection" in query);
@@ -51,7 +56,7 @@ function transact<T>(sql: PostgresJs, work: (tx: object, opened?: Row) => Promis
       throw error;
     });
     const opened = results.flat().at(-1) ?? {};
-    return work(isVersion3 ? confined(tx, () => isWorking && isHeld()) : tx, opened).finally(() => (isWorking = false));
+    return work(isVersion3 ? confined(tx, () => isWorking && isHeld(), onError) : tx, opened).finally(() => (isWorking = false));
   };
   return new Promise((resolve, reject) => {
     sql.begin!((tx) => {
@@ -72,19 +77,25 @@ function settleIf<T>(isHeld: () => boolean, promise: Promise<T>): Promise<T> {
 }
 
 /** Version 3 does the same with the late queries of a transaction and of its savepoints. */
-function confined(tx: PostgresJs, isOpen: () => boolean): PostgresJs {
+function confined(tx: PostgresJs, isOpen: () => boolean, onError: (error: Error) => void): PostgresJs {
   const calls: ProxyHandler<object> = {
     apply(method, _, values) {
       const query = Reflect.apply(method as () => Query, tx, values) as Query;
-      const { handler } = query;
-      if (handler) query.handler = Object.assign(() => (isOpen() ? handler(query) : query.reject(transactionEnded())), handler);
+      const { handler, reject } = query;
+      if (!handler) return query;
+
+      query.handler = Object.assign(() => (isOpen() ? handler(query) : query.reject(transactionEnded())), handler);
+      query.reject = (error) => {
+        onError(error);
+        reject.call(query, error);
+      };
       return query;
     },
   };
   async function savepoint(...values: unknown[]): Promise<unknown> {
     if (!isOpen()) throw transactionEnded();
     const confine = (work: Function) => (inner: PostgresJs) => {
-      const result: unknown = work(confined(inner, isOpen));
+      const result: unknown = work(confined(inner, isOpen, onError));
       return settleIf<unknown>(isOpen, Array.isArray(result) ? Promise.all(result) : Promise.resolve(result));
     };
     return (tx.savepoint as Function)(...values.map((value) => (typeof value === "function" ? confine(value) : value)));
