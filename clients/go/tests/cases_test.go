@@ -36,8 +36,6 @@ var ownCases = []handlerCase{
 	{Name: "panics with a deadlock", Needs: []string{"mysql", "worker"}, Steps: []string{"panic with deadlock"}, First: "failed", Rows: []string{"retry"}},
 	{Name: "is rolled back, then writes, commits and panics", Needs: []string{"worker"},
 		Steps: []string{"write a", "real rollback", "write b", "real commit", "panic"}, First: "failed", Rows: []string{"retry"}, Alone: []string{"b"}},
-	{Name: "is rolled back, then commits a transaction of its own and leaves another open",
-		Steps: []string{"write a", "real rollback", "real begin", "write b", "real commit", "real begin"}, First: "failed", Rows: []string{"retry"}, Alone: []string{"b"}},
 }
 
 // opaqueError leaves out the text of its cause.

@@ -160,7 +160,7 @@ class Run:
             case "commit" | "rollback":
                 # A connection of SQLAlchemy 1.4.
                 getattr(connection.begin(), step)()
-            case "real commit" | "real rollback":
+            case "real begin" | "real commit" | "real rollback":
                 with suppress(Exception):
                     await execute(step[5:].upper())
             case "swallow error":

@@ -47,13 +47,6 @@ export const cases: Case[] = [
   { name: "writes after a deadlock", needs: ["mysql2"], steps: ["swallow deadlock", "write b"], ...FAILS },
   { name: "passes on a deadlock in its own error", needs: ["mysql"], steps: ["wrap deadlock"], ...FAILS },
   { name: "rolls back, then throws", needs: ["deferred commits"], steps: ["write a", "rollback", "throw"], ...FAILS },
-  {
-    name: "is rolled back, then commits a transaction of its own and leaves another open",
-    needs: [],
-    steps: ["write a", "real rollback", "real begin", "write b", "real commit", "real begin"],
-    ...FAILS,
-    alone: ["b"],
-  },
 ];
 
 /** Gives the case its other outcome if the case's rollback ends the transaction, and the driver then still accepts statements. */

@@ -130,6 +130,7 @@ fn statement(step: &str, message: &Message) -> Result<(String, bool), HandlerErr
             end_sessions(message);
             "SELECT 1"
         }
+        ("real begin", _) => "BEGIN",
         ("real commit", _) => "COMMIT",
         ("rollback" | "real rollback", _) => "ROLLBACK",
         ("swallow error", _) => "INSERT INTO work VALUES (NULL)",

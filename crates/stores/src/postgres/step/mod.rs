@@ -55,6 +55,7 @@ pub use with_sqlx::steps_by_sqlx;
 const OPERATION: &str = "handling a message";
 /// Fails with [`SqlState::INVALID_CURSOR_NAME`] if the handler's transaction has ended.
 const PROBE: &str = "CLOSE inbox_handler";
+const ENDED: &str = "the transaction ended inside the handler";
 
 struct Steps<H> {
     pool: Pool,
@@ -127,7 +128,7 @@ where
                         after_handler(&self.schema, claim),
                         sql::allow_wake_after_handler(&self.schema, self.pool.timeout())
                     );
-                    transaction.batch_execute(&before_commit).await.map_err(ended_early)
+                    transaction.batch_execute(&before_commit).await.map_err(failed_tokio_check)
                 };
                 let applied = match apply.await {
                     Ok(()) => transaction.into_inner().commit().await.map_err(HandlerError::from),
@@ -148,16 +149,29 @@ where
     }
 }
 
-fn ended_early(cause: impl StdError + Send + Sync + 'static) -> HandlerError {
-    let what = "the transaction failed or ended inside the handler";
+/// The error of the check after the handler, which has failed with the code `state`.
+fn failed_check(state: Option<&str>, cause: impl StdError + Send + Sync + 'static) -> HandlerError {
+    let what =
+        if is_missing_cursor(state) { ENDED } else { "the transaction failed inside the handler" };
     Error::invalid(OPERATION, what).advice("let database errors propagate").caused_by(cause).into()
+}
+
+fn failed_tokio_check(error: tokio_postgres::Error) -> HandlerError {
+    let state = sql_state(Some(&error)).map(str::to_owned);
+    failed_check(state.as_deref(), error)
+}
+
+fn is_missing_cursor(state: Option<&str>) -> bool {
+    state == Some(SqlState::INVALID_CURSOR_NAME.code())
 }
 
 /// Makes a failure permanent if the handler went on after its transaction had ended, since a retry
 /// would repeat those writes. `probe_state` is the code with which [`PROBE`] has failed.
 fn after_probe(error: HandlerError, probe_state: Option<&str>) -> HandlerError {
-    let has_ended = probe_state == Some(SqlState::INVALID_CURSOR_NAME.code());
-    let is_refused_commit = error.to_string().contains("a handler must not commit");
+    let text = error.to_string();
+    // If the handler has left a transaction of its own open, the check that missed the cursor has aborted it.
+    let has_ended = is_missing_cursor(probe_state) || text.contains(ENDED);
+    let is_refused_commit = text.contains("a handler must not commit");
     if !has_ended || is_refused_commit {
         return error;
     }

@@ -9,7 +9,7 @@ use sendoff_core::consumer::{DeliveryClaim, Handled, HandlerError, Handling, Ste
 use sendoff_core::inbox::{ConsumerName, Inbox};
 use sendoff_core::{Error, ErrorKind, Message};
 
-use super::{OPERATION, PROBE, after_probe, ended_early, outage, sql_state};
+use super::{OPERATION, PROBE, after_probe, failed_tokio_check, outage, sql_state};
 use crate::postgres::error::from_driver;
 use crate::postgres::schema_name::SchemaName;
 use crate::postgres::sql;
@@ -73,7 +73,7 @@ where
             transaction
                 .batch_execute(&super::after_handler(&self.schema, claim))
                 .await
-                .map_err(ended_early)
+                .map_err(failed_tokio_check)
         };
         let applied = match apply.await {
             Ok(()) => transaction.into_inner().commit().await.map_err(HandlerError::from),

@@ -10,7 +10,7 @@ use sendoff_core::inbox::{ConsumerName, Inbox};
 use sendoff_core::{Error, ErrorKind, Message};
 use sqlx::{AssertSqlSafe, Executor, PgPool, Postgres, Transaction};
 
-use super::{OPERATION, PROBE, after_probe, ended_early};
+use super::{OPERATION, PROBE, after_probe, failed_check};
 use crate::postgres::schema_name::SchemaName;
 use crate::postgres::sql;
 use crate::postgres::within::Within;
@@ -103,17 +103,20 @@ where
             transaction
                 .execute(AssertSqlSafe(super::after_handler(&self.schema, claim)))
                 .await
-                .map_err(ended_early)
+                .map_err(|error| failed_check(sql_state(Some(&error)).as_deref(), error))
         };
         let applied = match apply.await {
             Ok(_) => transaction.into_inner().commit().await.map_err(HandlerError::from),
             Err(error) => {
                 let probe = transaction.execute(PROBE).await.err();
-                let state = probe.as_ref().and_then(|probe| probe.as_database_error()?.code());
-                Err(after_probe(error, state.as_deref()))
+                Err(after_probe(error, sql_state(probe.as_ref()).as_deref()))
             }
         };
         applied.map_err(|error| StepError::of_handler(error, OPERATION, outage))?;
         Ok(Handled::First)
     }
+}
+
+fn sql_state(error: Option<&sqlx::Error>) -> Option<String> {
+    Some(error?.as_database_error()?.code()?.into_owned())
 }

@@ -39,9 +39,9 @@ final class Guard implements AutoCloseable {
     }
 
     /** Closes PostgreSQL's cursor. Returns false if its transaction has ended or failed since {@link #begin}. */
-    boolean release(Database db) throws SQLException {
+    private boolean release(Database db) throws SQLException {
         try {
-            if (db.isPostgres()) db.update("CLOSE " + name);
+            db.update("CLOSE " + name);
             return true;
         } catch (SQLException error) {
             // No such cursor, or an aborted transaction.
@@ -51,8 +51,8 @@ final class Guard implements AutoCloseable {
         }
     }
 
-    /** Rejects the message if its handler has returned although its transaction had ended. A retry could repeat the later writes. */
-    Optional<SendoffException> rejectionAfter(Database db, RuntimeException failure) throws SQLException {
+    /** Rejects the message if its handler went on after its transaction had ended. A retry could repeat the later writes. */
+    Optional<SendoffException> rejectionAfter(Database db, Throwable failure) throws SQLException {
         boolean isEndedByManager = !Objects.equals(transaction, db.transactions().activeTransaction());
         if (isEndedByManager || Failure.isRollback(failure) || !hasEnded(db)) return Optional.empty();
 

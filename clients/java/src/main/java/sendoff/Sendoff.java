@@ -240,12 +240,7 @@ public final class Sendoff {
                 try {
                     handler.apply(message);
                 } catch (Throwable error) {
-                    // This is retried even if the transaction has ended, because the handler may only have called rollback().
-                    try {
-                        read(guard::release);
-                    } catch (RuntimeException second) {
-                        error.addSuppressed(second);
-                    }
+                    rejectIfEnded(guard, error);
                     throw error;
                 }
                 finish(guard);
@@ -275,14 +270,20 @@ public final class Sendoff {
             throw new SendoffException("no_transaction",
                 "the handler's transaction was rolled back; do not commit, roll back or swallow database errors");
         } catch (RuntimeException failure) {
-            Optional<SendoffException> rejection = Optional.empty();
-            try {
-                rejection = read(db -> guard.rejectionAfter(db, failure));
-            } catch (RuntimeException second) {
-                failure.addSuppressed(second);
-            }
-            throw rejection.isPresent() ? rejection.get() : failure;
+            rejectIfEnded(guard, failure);
+            throw failure;
         }
+    }
+
+    private void rejectIfEnded(Guard guard, Throwable failure) {
+        Optional<SendoffException> rejection = Optional.empty();
+        try {
+            rejection = read(db -> guard.rejectionAfter(db, failure));
+        } catch (RuntimeException second) {
+            failure.addSuppressed(second);
+        }
+
+        if (rejection.isPresent()) throw rejection.get();
     }
 
     private Optional<MessageDetails> details(Object id, String messageSource, boolean withBodies) {

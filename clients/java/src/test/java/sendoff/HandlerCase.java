@@ -207,6 +207,7 @@ class HandlerCase {
                 if (access == Access.PLAIN) jdbc.getDataSource().getConnection().rollback();
                 else new TransactionTemplate(manager).executeWithoutResult(TransactionStatus::setRollbackOnly);
             }
+            case "real begin" -> jdbc.execute("BEGIN");
             case "real commit" -> {
                 try {
                     jdbc.execute("COMMIT");

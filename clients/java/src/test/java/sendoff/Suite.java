@@ -66,7 +66,6 @@ import org.springframework.dao.ConcurrencyFailureException;
 import org.springframework.dao.DataAccessException;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
-import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.jdbc.datasource.DelegatingDataSource;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.jdbc.datasource.SingleConnectionDataSource;
@@ -317,22 +316,6 @@ abstract class Suite extends Fixture {
         refused("invalid", () -> shop.transactional(admit));
         assertTrue(shop.rollingBack(admit));
         assertFalse(shop.rollingBack(admit));
-    }
-
-    @Test
-    void aHandlerThatRollsBackAndThrowsIsRetried() throws Exception {
-        var message = unique();
-        try (var connection = jdbc.getDataSource().getConnection()) {
-            assertThrows(IOException.class, () -> Sendoff.on(connection, "shop").handle("billing", message, _ -> {
-                connection.rollback();
-                throw new IOException();
-            }));
-        }
-        assertThrows(IOException.class, () -> sendoff.handle("billing", message, same -> {
-            DataSourceUtils.getConnection(jdbc.getDataSource()).rollback();
-            throw new IOException();
-        }));
-        assertAppliedOnceOnRetry(message);
     }
 
     @Test
