@@ -1,11 +1,10 @@
 //! Adds the outbox's id to a default source when a message leaves the database.
 //!
 //! Source and id identify a message at every broker and inbox. Two services that keep a default source
-//! and choose the same id would otherwise be taken for each other's duplicates.
+//! and choose the same id would otherwise be taken for each other's duplicates. No form of id is exempt,
+//! because a service may reuse the UUID of an order, or of the message that it has received.
 
 use std::sync::{Arc, OnceLock};
-
-use uuid::Uuid;
 
 use super::Routes;
 use super::subscribers::NO_TARGET;
@@ -43,7 +42,8 @@ impl Qualifier {
     ) -> bool {
         self.outbox.get().is_none()
             && routes.list().iter().any(|target| is_outside(&*target.publisher))
-            && rows.any(|row| matches!(row, Content::Message(message) if may_clash(message)))
+            && rows
+                .any(|row| matches!(row, Content::Message(message) if has_default_source(message)))
     }
 
     pub(super) async fn load(&self, store: Option<Arc<dyn DeliveryStore>>) -> Result<()> {
@@ -72,7 +72,9 @@ impl Qualifier {
 
         match self.outbox.get() {
             Some(Some(outbox))
-                if seq > outbox.last_earlier_seq && may_clash(message) && is_outside(publisher) =>
+                if seq > outbox.last_earlier_seq
+                    && has_default_source(message)
+                    && is_outside(publisher) =>
             {
                 let source = format!("{}-{}", message.source(), outbox.id);
                 changed(message, &source, message.headers().clone())
@@ -85,7 +87,7 @@ impl Qualifier {
 /// Marks the message if a relay would otherwise qualify its source.
 #[must_use]
 pub fn with_plain_source(message: &Arc<Message>) -> Arc<Message> {
-    if !may_clash(message) {
+    if !has_default_source(message) {
         return Arc::clone(message);
     }
 
@@ -113,27 +115,8 @@ fn is_outside(publisher: &dyn Publisher) -> bool {
     !publisher.is_local() && publisher.address() != NO_TARGET
 }
 
-fn may_clash(message: &Message) -> bool {
-    DEFAULT_SOURCES.contains(&message.source()) && !is_generated(message.id())
-}
-
-/// Whether the id has a form that Sendoff generates, and so is unique without its source. Other
-/// UUIDs do not count, because two services may both name a message after the same order.
-fn is_generated(id: &str) -> bool {
-    Uuid::try_parse(id).is_ok_and(|uuid| uuid.get_version_num() == 7) || is_wal_position(id)
-}
-
-/// A commit's time in microseconds, its LSN and an ordinal.
-fn is_wal_position(id: &str) -> bool {
-    let is_hex = |part: &str| u64::from_str_radix(part, 16).is_ok();
-
-    id.split_once('-').is_some_and(|(time, rest)| {
-        time.len() == 13
-            && is_hex(time)
-            && rest.split_once('-').is_some_and(|(lsn, ordinal)| {
-                lsn.len() >= 6 && is_hex(lsn) && ordinal.parse::<u64>().is_ok()
-            })
-    })
+fn has_default_source(message: &Message) -> bool {
+    DEFAULT_SOURCES.contains(&message.source())
 }
 
 fn changed(message: &Arc<Message>, source: &str, headers: Headers) -> Arc<Message> {
@@ -167,15 +150,14 @@ mod tests {
     }
 
     #[test]
-    fn only_a_later_chosen_id_under_a_default_source_is_qualified() {
+    fn only_a_later_message_with_a_default_source_is_qualified() {
         for (seq, source, id, expected) in [
             (6, "app", "17", "app-0a"),
             (6, "sql", "2027-01-09", "sql-0a"),
             (6, "sendoff", "3f2c1a9e-5b7d-4c1e-9a2b-6d8e0f1a2b3c", "sendoff-0a"),
             (5, "app", "17", "app"),
             (6, "shop", "17", "shop"),
-            (6, "app", &*Uuid::now_v7().to_string(), "app"),
-            (6, "sql", "307a1c2b3d4e5-16b3748-0", "sql"),
+            (6, "app", "01a2fc74-fa0f-71e1-8fdb-bec2eb216769", "app-0a"),
         ] {
             assert_eq!(outgoing(seq, &message(source, id)).source(), expected, "{id}");
         }
