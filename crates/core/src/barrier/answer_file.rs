@@ -12,6 +12,17 @@ use crate::text::{self, FILE_BYTES_MAX};
 
 const FAILURES: [&str; 8] =
     ["error", "fail", "failed", "failure", "rejected", "declined", "denied", "refused"];
+/// How the name of a field ends whose value may be one of those, as in `paymentStatus`.
+const STATUS_ENDINGS: [&str; 4] = ["status", "state", "result", "outcome"];
+const ERROR_NAMES: [&str; 7] = [
+    "error",
+    "errors",
+    "errorcode",
+    "error_code",
+    "errormessage",
+    "error_message",
+    "error_description",
+];
 /// The words with which a field says that there is no error.
 const NO_ERRORS: [&str; 5] = ["null", "nil", "none", "false", "0"];
 const SUCCESSES: [&str; 12] = [
@@ -97,8 +108,9 @@ fn outcome(fields: &BTreeMap<String, Json>, ascii: &str) -> Result<Outcome, Stri
 /// Finds `ok: false`, an error and their usual synonyms in any syntax: nested JSON, YAML, XML, `key=value`.
 fn suggests_failure(ascii: &str) -> bool {
     let mut word_pairs = words(ascii).zip(words(ascii).skip(1));
-    let mut statuses = values_of(ascii, "status").filter_map(|value| words(value).next());
-    let mut errors = values_of(ascii, "error").chain(values_of(ascii, "errors"));
+    let statuses = STATUS_ENDINGS.iter().flat_map(|ending| fields_ending_in(ascii, ending));
+    let mut statuses = statuses.filter_map(|(_, value)| first_word_of(value));
+    let mut errors = ERROR_NAMES.iter().flat_map(|name| values_of(ascii, name));
 
     word_pairs.any(|pair| matches!(pair, ("ok" | "success", "false")))
         || statuses.any(|status| FAILURES.contains(&status))
@@ -110,7 +122,7 @@ fn suggests_failure(ascii: &str) -> bool {
 /// Finds plain text such as `DECLINED by the bank`. In `failed: 0`, the word only names a field.
 fn starts_with_failure(ascii: &str) -> bool {
     let text = ascii.trim_start().trim_start_matches('"');
-    let rest = text.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '_');
+    let rest = text.trim_start_matches(is_in_name);
     let first_word = &text[..text.len() - rest.len()];
 
     FAILURES.contains(&first_word) && !rest.strip_prefix([':', '=']).is_some_and(is_empty)
@@ -136,20 +148,36 @@ fn words(ascii: &str) -> impl Iterator<Item = &str> {
 
 /// The rest of the text after each `name:`, `"name":`, `name=` and `<name>`.
 fn values_of<'a>(ascii: &'a str, name: &'static str) -> impl Iterator<Item = &'a str> {
-    ascii.match_indices(name).filter_map(move |(at, _)| {
+    fields_ending_in(ascii, name)
+        .filter(|(before, _)| !before.ends_with(is_in_name))
+        .map(|(_, value)| value)
+}
+
+/// For each field whose name has this ending, the text before the ending and the text from the value on.
+fn fields_ending_in<'a>(
+    ascii: &'a str,
+    ending: &'static str,
+) -> impl Iterator<Item = (&'a str, &'a str)> {
+    ascii.match_indices(ending).filter_map(move |(at, _)| {
         let before = &ascii[..at];
-        let after = &ascii[at + name.len()..];
-        if before.ends_with(|c: char| c.is_ascii_alphanumeric() || c == '_') {
-            return None;
-        }
+        let after = &ascii[at + ending.len()..];
 
         if let Some(content) = after.strip_prefix('>') {
-            let tag_start =
-                before.trim_end_matches(|c: char| c.is_ascii_alphanumeric() || c == ':');
-            return tag_start.ends_with('<').then_some(content);
+            let tag_start = before.trim_end_matches(|c: char| is_in_name(c) || c == ':');
+            return tag_start.ends_with('<').then_some((before, content));
         }
-        after.trim_start_matches(['"', '\'', ' ']).strip_prefix([':', '='])
+        Some((before, after.trim_start_matches(['"', '\'', ' ']).strip_prefix([':', '='])?))
     })
+}
+
+/// The first word of the value at the start of the text, unless that is empty, an object or a list.
+fn first_word_of(text: &str) -> Option<&str> {
+    let value = text.trim_start().trim_start_matches(['"', '\'']);
+    value.split(|c: char| !c.is_ascii_alphanumeric()).next().filter(|word| !word.is_empty())
+}
+
+fn is_in_name(c: char) -> bool {
+    c.is_ascii_alphanumeric() || c == '_'
 }
 
 /// Whether the value at the start of the text is empty.
@@ -245,6 +273,11 @@ mod tests {
             (b"id: 7\nerror: no", "failure"),
             (b"DECLINED by the bank", "failure"),
             (br#"{"status":"declined"}"#, "failure"),
+            (br#"{"paymentStatus":"declined"}"#, "failure"),
+            (br#"{"state":"failed"}"#, "failure"),
+            (br#"{"result":"declined"}"#, "failure"),
+            (br#"{"errorMessage":"card declined","errorType":"Error"}"#, "failure"),
+            (br#"{"error_code":"card_declined"}"#, "failure"),
             (b"<r><status>held</status></r>", "unknown status"),
             (b"status: 402", "unknown status"),
             (br#"{"status_code":402}"#, "unknown status"),
@@ -280,6 +313,7 @@ mod tests {
             r#"{"statusCode":200,"answer":{"error":null,"errors":[ ]}}"#,
             "<r><status>ok</status><error></error><id>7</id></r>",
             "failed: 0\nerrors: 0",
+            r#"{"state":"CA","errorCode":0,"result":{"failed":0}}"#,
             "thanks, no error was found",
         ] {
             assert!(read(text.as_bytes()).unwrap().is_ok(), "{text}");
