@@ -244,7 +244,7 @@ async fn a_reader_tries_the_records_that_another_subscriber_quarantined() {
     fixture.worker(&[BILLING]).run(sleep(A_WHILE)).await;
 
     let email = ConsumerName::new("email").unwrap();
-    assert!(inbox.requeued_deliveries(&email, 10).await.unwrap().is_empty());
+    assert!(inbox.requeued_deliveries(&email, 0, 10).await.unwrap().is_empty());
 
     let query = DeliveryQuery { rows_max: 10, ..DeliveryQuery::default() };
     let entries = inbox.quarantined_deliveries(&query).await.unwrap();

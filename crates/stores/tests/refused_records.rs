@@ -10,7 +10,7 @@ use sendoff_conformance::delivery::Subject;
 use sendoff_conformance::servers;
 use sendoff_core::Message;
 use sendoff_core::backend::Store;
-use sendoff_core::consumer::ConsumerSettings;
+use sendoff_core::consumer::{Consumer, ConsumerSettings};
 use sendoff_core::message::{Limits, MessageBuilder};
 use sendoff_core::store::delivery::SubscriberStatus;
 use sendoff_core::worker::Subscriber;
@@ -115,6 +115,23 @@ async fn mysql_stores_a_record_up_to_its_packet_size_and_quarantines_a_larger_on
     assert_eq!(quarantined(&store).await.len(), 3);
 }
 
+#[tokio::test]
+async fn mysql_leaves_a_held_message_that_does_not_fit_at_the_broker() {
+    let (_server, _database, store) = mysql_with_packets_of(PACKET_BYTES).await;
+    let keyed = |id, bytes| draft(id).key("ada").body(vec![7; bytes]).build().unwrap();
+    let broker = FakeBroker::with(&[keyed("rejected", 1), keyed("large", PACKET_BYTES + 1)]);
+
+    let (inbox, settings) = (store.inbox().unwrap(), ConsumerSettings::default());
+    let consumer =
+        Consumer::new(&billing(), broker.clone(), inbox, Arc::new(Rejecting), settings).unwrap();
+    let progress = consumer.progress();
+    let has_decided = || async { progress.status().postponed > 0 || broker.is_empty() };
+    Box::pin(consumer.run(until(has_decided))).await.unwrap();
+
+    assert_eq!(quarantined(&store).await.len(), 1);
+    assert!(!broker.is_empty());
+}
+
 /// That is the size of a `MEDIUMBLOB`, which the server may choose for a temporary table.
 #[tokio::test]
 async fn mysql_stores_a_record_of_over_16_mib_intact() {
@@ -144,7 +161,7 @@ async fn mysql_truncates_only_a_new_entry_that_does_not_fit() {
     requeue_all(&store).await;
 
     let has_returned = || async {
-        store.inbox().unwrap().requeued_deliveries(&billing(), 10).await.unwrap().is_empty()
+        store.inbox().unwrap().requeued_deliveries(&billing(), 0, 10).await.unwrap().is_empty()
     };
     assert!(!has_returned().await);
     consume(&store, &broker, Arc::new(Rejecting), settings, until(has_returned)).await;
@@ -226,7 +243,7 @@ async fn the_longest_names_and_unusual_characters_are_stored<S: Database>() {
     consume(&store, &broker, Arc::new(Rejecting), settings, until(is_done)).await;
 
     requeue_all(&store).await;
-    let requeued = store.inbox().unwrap().requeued_deliveries(&billing(), 10).await.unwrap();
+    let requeued = store.inbox().unwrap().requeued_deliveries(&billing(), 0, 10).await.unwrap();
     assert!(requeued.iter().map(|entry| &entry.message).eq(&records));
 }
 
@@ -241,7 +258,7 @@ async fn an_unreadable_requeued_entry_does_not_hide_the_others<S: Database>() {
     database.run("UPDATE sendoff_inbox_quarantine SET headers = '[]' WHERE id = 'headers'").await;
     requeue_all(&store).await;
 
-    let requeued = store.inbox().unwrap().requeued_deliveries(&billing(), 10).await.unwrap();
+    let requeued = store.inbox().unwrap().requeued_deliveries(&billing(), 0, 10).await.unwrap();
     assert!(requeued.iter().map(|entry| entry.message.id()).eq(["intact"]));
 }
 

@@ -68,7 +68,7 @@ pub async fn a_delivery_quarantined_twice_is_one_entry<S: Subject>() -> Result<(
     assert_eq!((listed[0].reason.as_str(), listed[0].attempts), ("permanent", 9));
     assert_eq!(listed[0].error.as_deref(), Some("postgres://***@host said no"));
     assert!(listed[0].requeued_at.is_none());
-    assert!(fixture.store.requeued_deliveries(&consumer("billing"), 10).await?.is_empty());
+    assert!(fixture.store.requeued_deliveries(&consumer("billing"), 0, 10).await?.is_empty());
     Ok(())
 }
 
@@ -99,7 +99,7 @@ pub async fn a_different_message_with_the_same_id_does_not_replace_an_entry<S: S
         for other in rivals.iter().filter(|other| other.message != first.message) {
             assert!(!fixture.store.try_set_aside(other).await?);
         }
-        let requeued = fixture.store.requeued_deliveries(&consumer("billing"), 10).await?;
+        let requeued = fixture.store.requeued_deliveries(&consumer("billing"), 0, 10).await?;
         assert_eq!(requeued[0].message, first.message);
         assert!(
             fixture.store.try_set_aside(&QuarantineEntry { attempts: 9, ..first.clone() }).await?
@@ -116,11 +116,11 @@ pub async fn what_is_requeued_goes_to_its_consumer<S: Subject>() -> Result<()> {
     let one = entry("1", QuarantineReason::Permanent);
     fixture.store.set_aside(&one).await?;
     fixture.store.set_aside(&entry("2", QuarantineReason::Permanent)).await?;
-    assert!(fixture.store.requeued_deliveries(&consumer("billing"), 10).await?.is_empty());
+    assert!(fixture.store.requeued_deliveries(&consumer("billing"), 0, 10).await?.is_empty());
     assert_eq!(fixture.store.requeue_deliveries(&of_id("1", Some("shop"))).await?, 1);
     assert_eq!(fixture.store.requeue_deliveries(&of_id("1", None)).await?, 0, "it was");
-    assert!(fixture.store.requeued_deliveries(&consumer("shipping"), 10).await?.is_empty());
-    let requeued = fixture.store.requeued_deliveries(&consumer("billing"), 10).await?;
+    assert!(fixture.store.requeued_deliveries(&consumer("shipping"), 0, 10).await?.is_empty());
+    let requeued = fixture.store.requeued_deliveries(&consumer("billing"), 0, 10).await?;
     assert_eq!(requeued.len(), 1);
     assert_eq!(requeued[0].message, one.message);
     let listed = fixture.quarantined().await?;
@@ -164,7 +164,7 @@ pub async fn what_does_not_decode_can_be_discarded<S: Subject>() -> Result<()> {
     fixture.store.set_aside(&undecodable).await?;
 
     let count = fixture.store.requeue_deliveries(&all()).await?;
-    let requeued = fixture.store.requeued_deliveries(&undecodable.consumer, 10).await?;
+    let requeued = fixture.store.requeued_deliveries(&undecodable.consumer, 0, 10).await?;
     assert_eq!(count, requeued.len() as u64);
 
     assert_eq!(fixture.store.discard_deliveries(&all()).await?, 1);

@@ -98,7 +98,7 @@ pub async fn quarantined_messages_with_similar_names_stay_apart<S: Subject>() ->
     let mut in_order = fixture.quarantined().await?;
     in_order.retain(|entry| entry.consumer == "billing");
     for expected in in_order {
-        let requeued = store.requeued_deliveries(&consumer("billing"), 1).await?;
+        let requeued = store.requeued_deliveries(&consumer("billing"), 0, 1).await?;
         assert_eq!(Vec::from_iter(requeued.iter().map(|entry| entry.n)), [expected.n]);
         store.settle_requeued(expected.n).await?;
     }

@@ -9,11 +9,13 @@ use tokio::time::Instant;
 
 use super::lease::Lease;
 use super::{ConsumerStore, KeyOrder, Parts, backlog};
+use crate::error::Result;
 use crate::inbox::{ConsumerName, Requeued};
 use crate::time::Clock;
 
-/// The maximum number of requeued messages read per poll.
-const REQUEUED_MAX: u32 = 100;
+const PAGE_ROWS: u32 = 100;
+/// A poll reads further pages of requeued messages, because one key that waits can fill a page.
+const PAGES_MAX: usize = 10;
 const SWEEP_EVERY: Duration = Duration::from_secs(60);
 const SWEEP_ROWS: u32 = 5_000;
 /// The delay after a full sweep. It lets the store do other work and the lease be renewed.
@@ -167,7 +169,7 @@ impl Worker {
         let started_at = Instant::now();
         let mut messages = Vec::new();
         for name in (self.consumers)() {
-            match self.store.requeued_deliveries(&name, REQUEUED_MAX).await {
+            match self.read_requeued(&name).await {
                 Ok(requeued) => {
                     messages.extend(requeued.into_iter().map(|message| (name.clone(), message)));
                 }
@@ -178,6 +180,22 @@ impl Worker {
         if !messages.is_empty() {
             drop(found.try_send(RequeuePoll { started_at, messages }));
         }
+    }
+
+    async fn read_requeued(&self, name: &ConsumerName) -> Result<Vec<Requeued>> {
+        let mut requeued: Vec<Requeued> = Vec::new();
+
+        for _ in 0..PAGES_MAX {
+            let after = requeued.last().map_or(0, |last| last.n);
+            let page = self.store.requeued_deliveries(name, after, PAGE_ROWS).await?;
+
+            let is_last = page.len() < PAGE_ROWS as usize;
+            requeued.extend(page);
+            if is_last {
+                break;
+            }
+        }
+        Ok(requeued)
     }
 
     /// Returns whether the sweep reached its limit, so that more rows may remain.

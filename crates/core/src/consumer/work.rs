@@ -27,6 +27,7 @@ const DELAY_MIN: Duration = Duration::from_millis(100);
 const DISCONNECTED_MAX: usize = 10_000;
 /// Messages from the quarantine are read a page at a time, so one that was held must not fail for ever.
 const HELD_ATTEMPTS_MAX: u32 = 10;
+const HOLD_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
 /// The result of handling a message.
 #[derive(Debug)]
@@ -139,20 +140,20 @@ impl Executor {
             error: "it waits behind a quarantined message of its key".to_owned(),
             attempts: 0,
         };
-        match self.store_entry(work, &mut entry, true).await {
+        let stored = async {
+            self.quarantine(work.position, &mut entry).await?;
+            self.holds.add(work, &entry, true).await
+        };
+
+        match stored.await {
             Ok(()) => End::Held,
+            // Nothing is wrong with the message, so it stays whole at the broker until its key is free.
+            Err(error) if is_refusal(&error) => End::Postponed(
+                format!("it cannot be stored behind the quarantined message of its key: {error}"),
+                HOLD_AGAIN_AFTER,
+            ),
             Err(error) => End::StoreFailed(error.to_string()),
         }
-    }
-
-    async fn store_entry(
-        &self,
-        work: &Work,
-        entry: &mut QuarantineEntry,
-        is_held: bool,
-    ) -> Result<()> {
-        self.quarantine_what_fits(work.position, entry).await?;
-        self.holds.add(work, entry, is_held).await
     }
 
     /// Counts an [`End::Unpublished`] as a failed attempt.
@@ -320,7 +321,11 @@ impl Executor {
             error,
             attempts,
         };
-        if let Err(error) = self.store_entry(work, &mut entry, false).await {
+        let stored = async {
+            self.quarantine_what_fits(work.position, &mut entry).await?;
+            self.holds.add(work, &entry, false).await
+        };
+        if let Err(error) = stored.await {
             return End::StoreFailed(error.to_string());
         }
         tracing::warn!(

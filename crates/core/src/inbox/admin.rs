@@ -97,12 +97,14 @@ pub trait InboxAdmin: fmt::Debug + Send + Sync + 'static {
 
     /// Returns up to `rows_max` of a consumer's requeued messages, with bodies, in the order they
     /// were quarantined. It leaves out those behind an entry of their line that is not requeued.
+    /// It also leaves out the entries up to the position `after`, and the rest of their lines.
     ///
     /// # Errors
     /// If the database fails.
     async fn requeued_deliveries(
         &self,
         consumer: &ConsumerName,
+        after: i64,
         rows_max: u32,
     ) -> Result<Vec<Requeued>>;
 

@@ -262,6 +262,7 @@ impl InboxAdmin for MemoryStore {
     async fn requeued_deliveries(
         &self,
         consumer: &ConsumerName,
+        after: i64,
         rows_max: u32,
     ) -> Result<Vec<Requeued>> {
         let state = self.shared.lock();
@@ -274,7 +275,7 @@ impl InboxAdmin for MemoryStore {
             state.inbox.quarantined.iter().filter(|(_, one)| one.consumer == *consumer)
         {
             let is_blocked = entry.line.is_some_and(|line| blocked_lines.contains(&line));
-            if entry.requeued_at.is_none() {
+            if entry.requeued_at.is_none() || *n <= after {
                 blocked_lines.extend(entry.line);
             } else if !is_blocked && requeued.len() < rows_max {
                 requeued.push(Requeued { n: *n, message: entry.message.clone() });

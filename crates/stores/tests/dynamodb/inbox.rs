@@ -142,10 +142,10 @@ async fn a_large_body_is_quarantined_whole_and_deleted_with_its_message() {
     store.set_aside(&quarantined(2)).await.unwrap();
     let all = WhichDelivery { consumer: None, which: Which::All };
     assert_eq!(store.requeue_deliveries(&all).await.unwrap(), 1);
-    let requeued = store.requeued_deliveries(&billing(), 10).await.unwrap();
+    let requeued = store.requeued_deliveries(&billing(), 0, 10).await.unwrap();
     assert_eq!(requeued[0].message, quarantined(2).message);
     assert_eq!(store.discard_deliveries(&all).await.unwrap(), 1);
-    assert!(store.requeued_deliveries(&billing(), 10).await.unwrap().is_empty());
+    assert!(store.requeued_deliveries(&billing(), 0, 10).await.unwrap().is_empty());
     assert_eq!(fixture.rows().await, 0, "nothing of it is left");
 }
 

@@ -275,12 +275,15 @@ impl InboxAdmin for DynamoDbStore {
     async fn requeued_deliveries(
         &self,
         consumer: &ConsumerName,
+        after: i64,
         rows_max: u32,
     ) -> Result<Vec<Requeued>> {
         let limit = usize::try_from(rows_max).unwrap_or(usize::MAX);
         let partition = requeued_partition(consumer.as_str());
         let mut requeued = Vec::new();
-        for marker in self.table.query(READING, &partition, Range::default(), limit).await? {
+        let after = sort_key(after);
+        let range = Range { after: Some(&after), ..Range::default() };
+        for marker in self.table.query(READING, &partition, range, limit).await? {
             let n = seq_of(&marker)?;
             // Another call may have settled or discarded it since, also while its body was read.
             let Some(row) = self.table.get(READING, &quarantine_key(n)).await? else { continue };

@@ -98,10 +98,11 @@ impl InboxAdmin for PostgresStore {
     async fn requeued_deliveries(
         &self,
         consumer: &ConsumerName,
+        after: i64,
         rows_max: u32,
     ) -> Result<Vec<Requeued>> {
         let rows_max = i64::from(rows_max);
-        let params: [&(dyn ToSql + Sync); 2] = [&consumer.as_str(), &rows_max];
+        let params: [&(dyn ToSql + Sync); 3] = [&consumer.as_str(), &rows_max, &after];
         let rows = self.read("reading requeued deliveries", sql::INBOX_REQUEUED, &params).await?;
 
         let mut requeued = Vec::new();

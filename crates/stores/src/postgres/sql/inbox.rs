@@ -108,9 +108,10 @@ pub(in crate::postgres) const INBOX_DISCARD: &str = "DELETE FROM sendoff.inbox_q
 
 pub(in crate::postgres) const INBOX_REQUEUED: &str = "SELECT q.n, q.source, q.id, q.topic, q.key, q.headers, q.body \
       FROM sendoff.inbox_quarantine q \
-     WHERE q.consumer = $1::text AND q.requeued_at IS NOT NULL \
+     WHERE q.consumer = $1::text AND q.requeued_at IS NOT NULL AND q.n > $3::bigint \
        AND (SELECT true FROM sendoff.inbox_quarantine b \
-             WHERE b.consumer = q.consumer AND b.line = q.line AND b.n < q.n AND b.requeued_at IS NULL \
+             WHERE b.consumer = q.consumer AND b.line = q.line AND b.n < q.n \
+               AND (b.requeued_at IS NULL OR b.n <= $3::bigint) \
              ORDER BY b.n LIMIT 1) IS NULL \
      ORDER BY q.n LIMIT $2::bigint";
 

@@ -203,15 +203,22 @@ pub(crate) async fn discard(tables: &impl InboxTables, which: &WhichDelivery) ->
 pub(crate) async fn requeued(
     tables: &impl InboxTables,
     consumer: &ConsumerName,
+    after: i64,
     rows_max: u32,
 ) -> Result<Vec<Requeued>> {
     let sql = "SELECT n, source, id, topic, `key`, headers, body FROM sendoff_inbox_quarantine q
-                WHERE consumer = ? AND requeued_at IS NOT NULL
+                WHERE consumer = ? AND requeued_at IS NOT NULL AND n > ?
                   AND (SELECT 1 FROM sendoff_inbox_quarantine b
-                        WHERE b.consumer = q.consumer AND b.line = q.line AND b.n < q.n AND b.requeued_at IS NULL
+                        WHERE b.consumer = q.consumer AND b.line = q.line AND b.n < q.n
+                          AND (b.requeued_at IS NULL OR b.n <= ?)
                         LIMIT 1) IS NULL
                 ORDER BY n LIMIT ?";
-    let values = [Value::text(consumer.as_str()), Value::Integer(rows_max.into())];
+    let values = [
+        Value::text(consumer.as_str()),
+        Value::Integer(after),
+        Value::Integer(after),
+        Value::Integer(rows_max.into()),
+    ];
     let rows = tables.read_inbox("reading requeued deliveries", Statement::new(sql, values));
 
     let mut requeued = Vec::new();
@@ -377,9 +384,10 @@ macro_rules! impl_inbox_admin {
                 async fn requeued_deliveries(
                     &self,
                     consumer: &ConsumerName,
+                    after: i64,
                     rows_max: u32,
                 ) -> Result<Vec<Requeued>> {
-                    admin::requeued(self, consumer, rows_max).await
+                    admin::requeued(self, consumer, after, rows_max).await
                 }
 
                 async fn settle_requeued(&self, n: i64) -> Result<()> {
