@@ -183,15 +183,20 @@ pub(crate) fn check_flags(configuration: &Configuration, url: &str) -> Result<()
     Ok(())
 }
 
+/// The store in an external table's database, if that is PostgreSQL and has Sendoff's schema.
+pub(crate) async fn beside_table(configuration: &Configuration) -> Option<Store> {
+    if !named(configuration).is_ok_and(is_postgres) {
+        return None;
+    }
+
+    let store = Store::open(configuration, false).ok()?;
+    store.check_schema().await.is_ok().then_some(store)
+}
+
 /// The replication slots in an external table's database, which need not have Sendoff's schema.
 pub(crate) async fn slots_beside_table(configuration: &Configuration) -> Vec<SlotStatus> {
-    if named(configuration).is_ok_and(is_postgres)
-        && let Ok(store) = Store::open(configuration, false)
-        && store.check_schema().await.is_ok()
-    {
-        return store.outbox().replication_slots().await.unwrap_or_default();
-    }
-    Vec::new()
+    let Some(store) = beside_table(configuration).await else { return Vec::new() };
+    store.outbox().replication_slots().await.unwrap_or_default()
 }
 
 /// A warning if one of `slots` keeps emitted messages for a relay that is not running.

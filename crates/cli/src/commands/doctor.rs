@@ -112,7 +112,7 @@ async fn store(
     // Every deploy leaves some lanes without an owner for a moment, which is no fault.
     // All checks are repeated, because the stall and the counts change with the lanes.
     let deadline = Instant::now() + HANDOVER_MAX;
-    let (findings, mut stall) = loop {
+    let (mut findings, mut stall) = loop {
         let checks = async {
             let findings = examine(&store, limits).await;
             let may_be_handover = has_free_lanes(&findings) && has_live_process(&store).await;
@@ -125,6 +125,20 @@ async fn store(
             Read::Blocked(stall) => return Ok(Read::Blocked(stall)),
         }
     };
+
+    let outages = crate::outages::read(&store).await;
+    findings.extend(outages.refusal.map(|refusal| {
+        Finding::warning(
+            "targets-differ",
+            refusal,
+            "this is expected only during a deploy that changes a target",
+        )
+    }));
+    findings.extend(
+        outages.brokers.into_iter().map(|(name, error)| {
+            Finding::failure("consumer", format!("{name} reads nothing"), error)
+        }),
+    );
 
     if let Some(stall) = &mut stall {
         name_targets(&store, stall).await;

@@ -20,6 +20,7 @@ use crate::arguments::StatusArguments;
 use crate::configuration::{Configuration, parse_duration};
 use crate::exit::{CommandResult, Exit};
 use crate::layout::Table;
+use crate::outages::{self, Outages};
 use crate::output::{Format, counted, grouped, shown};
 use crate::stall::{self, Read};
 use crate::stop::Stop;
@@ -119,10 +120,16 @@ async fn answer(
             }
             Read::Done(counts, stall) => (counts?, stall),
         };
-    let wal = match counted {
-        Counted::Store(store) => store.outbox().replication_slots().await?,
-        Counted::Table(_) => crate::store::slots_beside_table(configuration).await,
+    let (wal, outages) = match counted {
+        Counted::Store(store) => {
+            (store.outbox().replication_slots().await?, outages::read(store).await)
+        }
+        Counted::Table(_) => Box::pin(beside_table(configuration)).await,
     };
+    conditions.outages = Vec::from_iter(outages.targets);
+    conditions.unread_brokers = Vec::from_iter(outages.brokers);
+    conditions.refusal = outages.refusal;
+
     if let Some(stall) = &mut stall {
         if let Counted::Store(store) = counted {
             name_targets(store, stall).await;
@@ -152,6 +159,18 @@ async fn answer(
     Ok((Answer { counts, stall, health, problems, wal, emit_slot_unread: emitted.is_some() }, text))
 }
 
+/// The replication slots of an external table's database, and the outages of the relays that read them.
+async fn beside_table(configuration: &Configuration) -> (Vec<SlotStatus>, Outages) {
+    let Some(store) = crate::store::beside_table(configuration).await else {
+        return Default::default();
+    };
+
+    let slots = store.outbox().replication_slots().await.unwrap_or_default();
+    let outages =
+        if configuration.is_wal() { outages::read(&store).await } else { Outages::default() };
+    (slots, outages)
+}
+
 /// The counts as JSON and as text, and what they say about the health.
 async fn counts(counted: &Counted) -> Result<(Counts, String, Conditions)> {
     let store = match counted {
@@ -169,12 +188,9 @@ async fn counts(counted: &Counted) -> Result<(Counts, String, Conditions)> {
     let sample = Sample { inbox_quarantined, ..Sample::from(&stats) };
     let (lacks_relay, delayed) = (stats.relays == 0, sample.delayed.unwrap_or(0));
     let subscribers = subscribers::if_readable(store, COUNT_MAX).await?;
-    let outages = crate::outages::read(store).await;
     let conditions = Conditions {
         sample,
         lacks_relay,
-        outages: Vec::from_iter(outages.targets),
-        refusal: outages.refusal,
         subscribers,
         pauses: pauses.len(),
         ..Conditions::default()

@@ -123,6 +123,17 @@ fn a_change_from_before_the_outboxs_id_keeps_its_source() {
 }
 
 #[test]
+fn the_status_of_a_table_shows_the_error_of_its_relays_target() {
+    let (folder, server) = shop("http://127.0.0.1:1/");
+    let _relay = folder.start(&["relay"]);
+    sql(&server, &events(1, 1, 1));
+
+    until("the status names the outage", || {
+        folder.run(&["status", "--json"]).json()["health"]["summary"] == "Target default is down"
+    });
+}
+
+#[test]
 fn only_uuids_are_published_without_a_source() {
     let (folder, server) = shop("file:out.jsonl");
     let configured = folder.read("sendoff.toml");

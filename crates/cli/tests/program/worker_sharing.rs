@@ -1,5 +1,8 @@
 //! Workers and relays on one outbox.
 
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+
 use sendoff_conformance::servers::{Postgres, PostgresConfig};
 use serde_json::{Value, json};
 
@@ -44,7 +47,7 @@ fn a_running_row_lock_relay_gives_way_to_a_new_subscriber() {
 
 #[test]
 fn a_silent_target_stops_no_subscriber() {
-    let target = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let target = TcpListener::bind("127.0.0.1:0").unwrap();
     on_each(|folder| {
         configure(folder, "");
         let relay =
@@ -150,6 +153,7 @@ fn a_relay_that_stands_by_shows_in_the_status_and_does_not_run_once() {
 
         let _standby = folder.start(&other);
         until("the status names the refusal", || health(folder)["cause"] == "targets_differ");
+        assert!(folder.run(&["doctor"]).out.contains("other targets: file:out.jsonl"));
     });
 }
 
@@ -158,34 +162,68 @@ fn health(folder: &Folder) -> Value {
 }
 
 #[test]
-fn a_topic_that_the_workers_target_never_accepted_belongs_to_its_new_subscriber() {
+fn a_new_subscriber_does_not_take_the_messages_that_wait_for_the_workers_target() {
     on_each(|folder| {
         configure(folder, "to = 'http://127.0.0.1:1/'");
-        let _old = Application::start_with(folder, &json!({ "name": "mail", "topics": ["mail"] }));
-        send(folder, "a1 a2");
+        let old = Application::start_with(folder, &json!({ "topics": ["mail"] }));
+        run(folder, "send --topic orders a-body");
         until("the target is down", || health(folder)["cause"] == "target");
+        old.stop();
 
-        let mut new = Application::start(folder);
-        send(folder, "a3");
+        configure(folder, "to = 'file:out.jsonl'");
+        let mut new = Application::start_with(folder, &json!({ "topics": ["orders"] }));
+        new.answer("applied");
 
-        assert_eq!([(); 3].map(|()| new.answer("applied")), ["a1", "a2", "a3"]);
         await_counts(folder, &[("pending", 0), ("held", 0), ("quarantined", 0)]);
+        assert_eq!(published_topics(folder), ["orders"]);
     });
 }
 
 #[test]
-fn a_waiting_message_leaves_the_outbox_once_its_topic_is_no_longer_shared() {
+fn the_first_subscriber_shares_its_topics_with_the_target_of_a_relay_that_it_replaces() {
+    on_each(|folder| {
+        configure(folder, "to = 'file:out.jsonl'");
+        run(folder, "send --topic orders a-body");
+        folder.run(&["relay", "--once"]).ok();
+
+        deploy(folder, &["orders"], &["orders"]);
+        assert_eq!(published_topics(folder), ["orders", "orders"]);
+    });
+}
+
+/// The address of a webhook that answers every request with 404.
+fn rejecting_webhook() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let mut request = BufReader::new(stream.try_clone().unwrap()).lines();
+            request.find(|line| line.as_ref().is_ok_and(String::is_empty));
+            drop(
+                stream
+                    .write_all(b"HTTP/1.1 404 \r\nconnection: close\r\ncontent-length: 0\r\n\r\n"),
+            );
+        }
+    });
+    url
+}
+
+#[test]
+fn a_target_that_rejects_a_shared_topic_names_the_command_that_ends_the_sharing() {
+    const CURE: &str = "subscribers remove sendoff.published";
+
     on_each(|folder| {
         configure(folder, "to = 'file:out.jsonl'");
         deploy(folder, &["mail"], &["orders"]);
 
-        configure(folder, "to = 'http://127.0.0.1:1/'");
+        configure(folder, &format!("to = '{}'", rejecting_webhook()));
         let mut application = Application::start_with(folder, &json!({ "topics": ["orders"] }));
         run(folder, "send --topic orders a-body");
         application.answer("applied");
-        until("the target is down", || health(folder)["cause"] == "target");
+        until("the status names the cure", || health(folder).to_string().contains(CURE));
 
-        run(folder, "subscribers remove sendoff.published");
+        run(folder, CURE);
         await_counts(folder, &[("pending", 0), ("held", 0), ("quarantined", 0)]);
     });
 }

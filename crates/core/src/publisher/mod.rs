@@ -375,6 +375,11 @@ impl PublishError {
         self
     }
 
+    pub(crate) fn with_advice(mut self, advice: &str) -> Self {
+        self.detail = format!("{}; {advice}", self.detail);
+        self
+    }
+
     /// Whether it was marked [`PublishError::ambiguous`].
     #[must_use]
     pub fn is_ambiguous(&self) -> bool {

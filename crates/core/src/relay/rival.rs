@@ -110,7 +110,7 @@ impl Rival {
                     "the relay {relay} publishes its messages to other targets: {}",
                     target.as_deref().unwrap_or_default()
                 ),
-                "stop that relay, or give both the same targets",
+                "stop that relay, give both the same targets, or give each its own database or `--schema`",
             )
         };
         Error::invalid("sharing the outbox", what).advice(advice)

@@ -154,8 +154,12 @@ impl Routes {
 
     /// All targets, as stored with the relay's heartbeat.
     pub(crate) fn shown_all(&self) -> String {
-        let all: Vec<String> = (0..self.targets.len()).map(|place| self.shown(place)).collect();
-        clean_error(&all.join(", "))
+        // MySQL's column has 64 KiB.
+        const CHARS_MAX: usize = 16_000;
+
+        let all =
+            Vec::from_iter((0..self.targets.len()).map(|place| clean_error(&self.shown(place))));
+        all.join(", ").chars().take(CHARS_MAX).collect()
     }
 
     /// The target's address, with its name if there are several.

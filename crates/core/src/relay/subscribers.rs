@@ -18,7 +18,7 @@ use crate::publisher::{PublishError, Publisher};
 use crate::store::delivery::{
     BatchCommand, DeliveryStore, Listing, Subscribers, TargetsOf, announced,
 };
-use crate::store::{FetchRequest, FetchResult, OutboxStore};
+use crate::store::{Content, FetchRequest, FetchResult, OutboxStore};
 
 /// The address of a worker's relay that has no target.
 pub(crate) const NO_TARGET: &str = "worker:";
@@ -59,9 +59,6 @@ pub(crate) struct Registry {
     exist: AtomicBool,
     /// A read has found other subscribers or targets than the one before.
     has_changed: AtomicBool,
-    /// The topics that a target has accepted since the last settlement. `None` unless the relay
-    /// publishes whatever has no subscriber.
-    accepted: Mutex<Option<BTreeSet<String>>>,
     /// The store that the latest fetch announced.
     announced: Mutex<Option<Arc<dyn DeliveryStore>>>,
     deadlines: Box<Deadlines>,
@@ -83,30 +80,6 @@ impl Registry {
     /// The subscribers, if they have changed since the last call.
     pub(super) fn take_change(&self) -> Option<Arc<Subscribers>> {
         if self.has_changed.swap(false, Relaxed) { self.get() } else { None }
-    }
-
-    pub(super) fn note_accepted(&self, topic: &str) {
-        if let Some(topics) = &mut *lock(&self.accepted)
-            && !topics.contains(topic)
-        {
-            topics.insert(topic.to_owned());
-        }
-    }
-
-    /// Call it before a settlement, so that no topic's messages leave the outbox without its record.
-    pub(super) async fn record_accepted(&self, outbox: &dyn OutboxStore) -> Result<()> {
-        let Some(topics) = lock(&self.accepted).clone() else { return Ok(()) };
-
-        if let Some((all, store)) = self.get().zip(self.store(outbox))
-            && let Some(records) = all.missing_records(topics.iter().map(String::as_str))
-        {
-            store.register(&records, Duration::MAX).await?;
-        }
-
-        if let Some(accepted) = &mut *lock(&self.accepted) {
-            accepted.retain(|topic| !topics.contains(topic));
-        }
-        Ok(())
     }
 
     pub(super) fn store(&self, outbox: &dyn OutboxStore) -> Option<Arc<dyn DeliveryStore>> {
@@ -188,7 +161,7 @@ impl Registry {
             }
 
             if matches!(own, Listing::Unsubscribed) {
-                lock(&self.accepted).get_or_insert_default();
+                record_published(&*store, &mut all, fetched).await?;
             } else {
                 // The routes say which topics go to a target.
                 all.topics.remove(Subscribers::PUBLISHED);
@@ -207,6 +180,27 @@ impl Registry {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// It precedes the publish, so that a new subscriber cannot take the messages that wait for their target.
+async fn record_published(
+    store: &dyn DeliveryStore,
+    all: &mut Subscribers,
+    fetched: &FetchResult,
+) -> Result<()> {
+    let topics: BTreeSet<&str> = fetched
+        .rows
+        .iter()
+        .filter_map(|row| match &row.content {
+            Content::Message(message) => Some(message.topic()),
+            Content::Undecodable(_) | Content::Blocked => None,
+        })
+        .collect();
+
+    match all.record_published(topics) {
+        Some(records) => store.register(&records, Duration::MAX).await,
+        None => Ok(()),
+    }
 }
 
 /// How a relay is listed among the subscribers. `None` if it has no target.

@@ -60,6 +60,7 @@ impl Service {
             count_max: Some(COUNT_MAX),
             stall: Box::pin(self.diagnose()).await,
             outages,
+            unread_brokers: Vec::new(),
             refusal: self.monitor.as_ref().and_then(|monitor| monitor.progress()?.refusal()),
             hidden: self.monitor.as_ref().and_then(|monitor| monitor.hidden()?.1),
             wal_gap,

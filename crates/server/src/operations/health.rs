@@ -40,6 +40,8 @@ pub struct Conditions {
     pub stall: Option<Stall>,
     /// The name and error of each target that is down.
     pub outages: Vec<(String, String)>,
+    /// The name and error of each consumer that cannot read from its broker.
+    pub unread_brokers: Vec<(String, String)>,
     /// Why a relay stands by for one with other targets.
     pub refusal: Option<String>,
     /// The rows of an external table that the relay passes over.
@@ -145,6 +147,14 @@ impl Conditions {
     #[must_use]
     pub fn problems(&self) -> Vec<Health> {
         let mut problems = Vec::from_iter(self.outages.iter().map(|one| self.of_outage(one)));
+        problems.extend(self.unread_brokers.iter().map(|(name, error)| {
+            Health::new(
+                Grade::Failure,
+                "not_reading",
+                format!("Consumer {name} reads nothing"),
+                error,
+            )
+        }));
         problems.extend(self.stalled());
         problems.extend(
             self.wal_gap

@@ -74,6 +74,7 @@ pub(crate) async fn run(configuration: &Configuration, format: Format) -> Comman
             &json!({ "event": "started", "from": from, "to": to, "consumer": name.as_str() }),
             &format!("consuming from {from} to {to} as {name}"),
         );
+        let _recording = crate::outages::record_consumer(&store, consumer.progress());
         counters = consumer.run(stop.asked()).await?;
     }
     webhook.close().await;

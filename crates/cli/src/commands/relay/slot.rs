@@ -33,6 +33,7 @@ impl Slot {
                     .with_barriers(outbox.clone())
                     .with_doctor(outbox.clone())
                     .with_inbox(outbox.clone())
+                    .with_items(outbox.clone())
                     .with_pauses(outbox.clone())
                     .with_retention(outbox.clone())
                     .with_tail(outbox.clone())

@@ -72,3 +72,21 @@ fn on_redis() {
     let redis = Redis::start().unwrap();
     only_the_owner_reads(&format!("{}?stream=orders&connect_timeout=60s", redis.url()));
 }
+
+#[test]
+fn the_status_shows_a_consumer_that_is_refused() {
+    let redis = Redis::start().unwrap();
+    let from = format!("{}?stream=orders&connect_timeout=60s", redis.url());
+    let (first, second) = (Folder::with_store(), Folder::with_store());
+
+    send(&first, "a1");
+    first.run(&["relay", "--once", "--to", &from]).ok();
+    let mut owner = Application::start_with(&first, &json!({ "protocol": 4, "broker": from }));
+    assert_eq!(owner.answer("applied"), "a1");
+    owner.stop();
+
+    let to = "http://127.0.0.1:1/";
+    let _consumer =
+        second.start(&["consume", "--from", &from, "--to", to, "--consumer", "billing"]);
+    until("the status names the refusal", || second.run(&["status"]).out.contains(REFUSAL));
+}

@@ -21,6 +21,7 @@ use crate::publisher::{PublishClass, PublishError, RunResult};
 use crate::relay::Parts;
 use crate::relay::run::is_unanswered;
 use crate::relay::suspects::{Failure, REMEMBERED_MAX, Verdict};
+use crate::store::delivery::Subscribers;
 use crate::store::{Outcome, PublishFailure};
 
 /// An internal task bounds its own wait, and a longer backoff would exceed that bound.
@@ -95,12 +96,6 @@ impl Case<'_> {
         if let Some((since, from)) = self.window.get(seq).and_then(|entry| entry.due) {
             self.parts.timings.arrived(self.now - since, from);
         }
-        if self.sink.publisher().is_some()
-            && let Some(message) = self.window.get(seq).and_then(|entry| entry.message.as_ref())
-        {
-            self.parts.subscribers.note_accepted(message.topic());
-        }
-
         self.window.confirm(seq);
         self.parts.timings.published(self.now - self.started_at);
         self.parts.progress.confirmed(1);
@@ -140,6 +135,9 @@ impl Case<'_> {
     }
 
     fn failed(&mut self, seq: i64, error: &PublishError) {
+        let advised = self.with_advice_on_sharing(seq, error);
+        let error = advised.as_ref().unwrap_or(error);
+
         self.parts.progress.unknown(error.is_outcome_unknown().into());
         if let Some(penalty) = self.judge(seq, error) {
             return self.penalise(seq, penalty, error);
@@ -155,6 +153,20 @@ impl Case<'_> {
         } else if !self.parts.is_strict() {
             self.window.demote(self.sink.index(), seq);
         }
+    }
+
+    /// A target also gets a job's topic if one of its messages was sent before its subscriber was deployed.
+    fn with_advice_on_sharing(&self, seq: i64, error: &PublishError) -> Option<PublishError> {
+        let topic = self.window.get(seq)?.message.as_ref()?.topic();
+        let is_rejected = matches!(error.class(), PublishClass::Failed | PublishClass::Permanent);
+        if !is_rejected || !self.parts.subscribers.get()?.shares_by_record(topic) {
+            return None;
+        }
+
+        Some(error.clone().with_advice(&format!(
+            "if this topic is only for its subscribers, run `sendoff subscribers remove {}`",
+            Subscribers::PUBLISHED
+        )))
     }
 
     /// `None` for an outage.

@@ -85,7 +85,7 @@ impl Subscribers {
     }
 
     /// Whether the workers have a target for unsubscribed topics, and no record of what it got.
-    pub(super) fn has_unrecorded_target(&self) -> bool {
+    pub(crate) fn has_unrecorded_target(&self) -> bool {
         self.stores(TargetsOf::Workers, UNSUBSCRIBED) && !self.stores(TargetsOf::Workers, RECORDED)
     }
 

@@ -1,4 +1,4 @@
-//! The topics that a target has accepted because no subscriber took them.
+//! The topics that have gone to a target because no subscriber took them.
 //!
 //! Another service may depend on such a topic, so it still goes to that target when a subscriber is added.
 //! A topic that has always had a subscriber is the application's own, and is never published.
@@ -37,33 +37,36 @@ impl Subscribers {
             .all(|subscribed_at| Some(subscribed_at) >= published_at)
     }
 
-    /// What to register for those of the topics that have neither a subscriber nor a record.
-    pub(crate) fn missing_records<'a>(
-        &self,
+    /// Whether only a record sends the topic to a target, although it has a subscriber.
+    pub(crate) fn shares_by_record(&self, topic: &str) -> bool {
+        self.was_published(topic) && self.iter().any(|(name, _)| self.takes(name, topic))
+    }
+
+    /// Records those of the topics that have neither a subscriber nor a record. Returns what to register.
+    pub(crate) fn record_published<'a>(
+        &mut self,
         topics: impl IntoIterator<Item = &'a str>,
     ) -> Option<Self> {
-        let stored = self.topics.get(Self::PUBLISHED).map_or(0, Vec::len);
-        let mut missing: Vec<TopicPattern> = Vec::new();
+        let mut added = Vec::new();
 
         for topic in topics {
-            let is_known = self.iter().any(|(name, _)| self.takes(name, topic))
-                || self.takes(Self::PUBLISHED, topic)
-                || missing.iter().any(|record| record.matches(topic));
+            let is_known = topic.starts_with(RESERVED_PREFIX)
+                || self.iter().any(|(name, _)| self.takes(name, topic))
+                || self.takes(Self::PUBLISHED, topic);
 
             if !is_known {
-                missing.push(record_of(topic, stored + missing.len()));
+                let records = self.topics.entry(Self::PUBLISHED.to_owned()).or_default();
+                let record = record_of(topic, records.len());
+                records.push(record.clone());
+                added.push(record);
             }
         }
-        (!missing.is_empty()).then(|| Self::one(Self::PUBLISHED, missing))
+        (!added.is_empty()).then(|| Self::one(Self::PUBLISHED, added))
     }
 
     /// If nobody has recorded what the target got, any new subscription may be to one of its topics.
     /// Returns what to register before these subscribers.
     pub(crate) fn presume_published(&self, subscribers: &Self) -> Option<Self> {
-        if !self.has_unrecorded_target() {
-            return None;
-        }
-
         let patterns = subscribers.iter().flat_map(|(_, patterns)| patterns);
         let new_patterns = Vec::from_iter(
             patterns
@@ -98,7 +101,7 @@ mod tests {
         let mut registry = Subscribers::listing(TargetsOf::Workers, Listing::Unsubscribed);
         let topics =
             Vec::from_iter((0..1_000).map(|number| format!("root{}.{number}", number / 2)));
-        registry.include(&registry.missing_records(topics.iter().map(String::as_str)).unwrap());
+        registry.record_published(topics.iter().map(String::as_str)).unwrap();
 
         assert_eq!(registry.published().len(), RECORDS_MAX + 1);
         assert!(topics.iter().all(|topic| registry.was_published(topic)));

@@ -92,8 +92,23 @@ pub(in crate::worker) async fn keep_published_topics(
     setup: &Setup,
     registry: &Subscribers,
 ) -> Result<()> {
+    if !registry.has_unrecorded_target() && !replaces_relay(setup, registry).await? {
+        return Ok(());
+    }
+
     match registry.presume_published(&setup.own()) {
         Some(records) => setup.deliveries.register(&records, Duration::MAX).await,
         None => Ok(()),
     }
+}
+
+/// Whether this worker's `to` takes over from a relay, which records no topics while there is no subscriber.
+async fn replaces_relay(setup: &Setup, registry: &Subscribers) -> Result<bool> {
+    let has_to = matches!(setup.routes.as_ref().and_then(listing), Some(Listing::Unsubscribed));
+    if !has_to || !registry.is_empty() {
+        return Ok(false);
+    }
+
+    let activity = setup.store.outbox_admin().activity().await?;
+    Ok(activity.published.is_some_and(|count| count > 0))
 }

@@ -335,7 +335,6 @@ async fn write(
     }
 
     let settle = async {
-        parts.subscribers.record_accepted(&*parts.store).await?;
         if parts.routes.resolves_members {
             Box::pin(parts.resolve_members(&results)).await?;
         }
