@@ -48,7 +48,7 @@ BEGIN
         EXECUTE format('GRANT SELECT ON sendoff.outbox_identity TO %s', reader);
     END LOOP;
 END $$;
--- A relay adds the outbox's id to a default source, unless the message's id is a version 7 UUID.
+-- A relay adds the outbox's id to a default source.
 
 -- A message that is older than the outbox's id keeps the source that it was first published with.
 CREATE OR REPLACE FUNCTION sendoff.resend(
@@ -359,7 +359,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
 END $$;
 PERFORM set_config('standard_conforming_strings', caller_strings, true);
 END;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (17, '7a9d697e98f4a16fa1d5cb9a26e76cfd', 2);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (17, '8de14efa4ebd2758bb054c7b658bd739', 2);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN

@@ -1,4 +1,4 @@
--- A relay adds the outbox's id to a default source, unless the message's id is a version 7 UUID.
+-- A relay adds the outbox's id to a default source.
 
 -- A message that is older than the outbox's id keeps the source that it was first published with.
 CREATE OR REPLACE FUNCTION sendoff.resend(
