@@ -22,13 +22,12 @@ pub(crate) fn rows(
     if let Some(router) = configuration.event_router()? {
         return Ok(Box::new(router));
     }
+
+    let source = configuration.set(&settings::SOURCE).map_or(layout.name(), |value| &value.text);
     Ok(match layout.name() {
         "messaging" => Box::new(EventRows),
-        "babelqueue" => Box::new(EnvelopeRows),
-        name => {
-            let source = configuration.set(&settings::SOURCE).map_or(name, |value| &value.text);
-            Box::new(MessageRows::of_source(source))
-        }
+        "babelqueue" => Box::new(EnvelopeRows::of_source(source)),
+        _ => Box::new(MessageRows::of_source(source)),
     })
 }
 

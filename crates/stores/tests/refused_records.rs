@@ -130,6 +130,7 @@ async fn mysql_leaves_a_held_message_that_does_not_fit_at_the_broker() {
 
     assert_eq!(quarantined(&store).await.len(), 1);
     assert!(!broker.is_empty());
+    assert_eq!(progress.status().outage, None, "only its key waits");
 }
 
 /// That is the size of a `MEDIUMBLOB`, which the server may choose for a temporary table.

@@ -51,6 +51,18 @@ else:
         folder.deliveries("out.jsonl").iter().map(|line| line["id"].clone()).collect()
     }
 
+    #[test]
+    fn the_configured_source_tells_two_tables_apart() {
+        let folder = Folder::new();
+        let settings = "store = 'sqlite:app.db'\nsource = 'shop'\nlayout.name = 'babelqueue'";
+        folder.write("sendoff.toml", settings);
+        folder.run(&["migrate"]).ok();
+        produce(&folder, folder.path("app.db").to_str().unwrap());
+
+        folder.run(&["relay", "--to", "file:out.jsonl", "--once"]).ok();
+        assert_eq!(folder.deliveries("out.jsonl")[0]["source"], "shop");
+    }
+
     fn relays(folder: &Folder, store: &str, python: &str) {
         let layout = ["--layout", "babelqueue", "--store", store];
         let of = |command: &[&'static str]| [command, &layout[..]].concat();

@@ -191,6 +191,24 @@ fn the_first_subscriber_shares_its_topics_with_the_target_of_a_relay_that_it_rep
     });
 }
 
+#[test]
+fn the_first_subscriber_takes_no_message_from_a_relay_that_is_not_running() {
+    on_each(|folder| {
+        configure(folder, "");
+        let publish = || drop(folder.run(&["relay", "--once", "--to", "file:out.jsonl"]).ok());
+        send(folder, "a1");
+        publish();
+
+        let mut application = Application::start(folder);
+        send(folder, "a2");
+        assert_eq!(application.answer("applied"), "a2");
+        application.stop();
+
+        publish();
+        assert_eq!(folder.deliveries("out.jsonl").len(), 2);
+    });
+}
+
 /// The address of a webhook that answers every request with 404.
 fn rejecting_webhook() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

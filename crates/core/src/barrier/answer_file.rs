@@ -13,15 +13,18 @@ use crate::text::{self, FILE_BYTES_MAX};
 const FAILURES: [&str; 8] =
     ["error", "fail", "failed", "failure", "rejected", "declined", "denied", "refused"];
 /// How the name of a field ends whose value may be one of those, as in `paymentStatus`.
-const STATUS_ENDINGS: [&str; 4] = ["status", "state", "result", "outcome"];
-const ERROR_NAMES: [&str; 7] = [
+const STATUS_ENDINGS: [&str; 5] = ["status", "state", "result", "resultcode", "outcome"];
+const ERROR_NAMES: [&str; 10] = [
+    "err",
     "error",
     "errors",
     "errorcode",
     "error_code",
     "errormessage",
     "error_message",
+    "errormsg",
     "error_description",
+    "failure_message",
 ];
 /// The words with which a field says that there is no error.
 const NO_ERRORS: [&str; 5] = ["null", "nil", "none", "false", "0"];
@@ -112,11 +115,22 @@ fn suggests_failure(ascii: &str) -> bool {
     let mut statuses = statuses.filter_map(|(_, value)| first_word_of(value));
     let mut errors = ERROR_NAMES.iter().flat_map(|name| values_of(ascii, name));
 
-    word_pairs.any(|pair| matches!(pair, ("ok" | "success", "false")))
+    word_pairs.any(is_negative_flag)
         || statuses.any(|status| FAILURES.contains(&status))
         || errors.any(|value| !is_empty(value))
         || starts_with_failure(ascii)
         || is_xml_rejection(ascii)
+}
+
+/// Whether two words are a field such as `approved: false`, `isSuccess: false` or `hasError: true`.
+fn is_negative_flag((name, value): (&str, &str)) -> bool {
+    let name = name.strip_prefix("is").or(name.strip_prefix("has")).unwrap_or(name);
+
+    match value {
+        "false" => name != "true" && SUCCESSES.contains(&name),
+        "true" => FAILURES.contains(&name),
+        _ => false,
+    }
 }
 
 /// Finds plain text such as `DECLINED by the bank`. In `failed: 0`, the word only names a field.
@@ -128,12 +142,13 @@ fn starts_with_failure(ascii: &str) -> bool {
     FAILURES.contains(&first_word) && !rest.strip_prefix([':', '=']).is_some_and(is_empty)
 }
 
-/// Checks what follows the first word `status`, whatever the syntax, and every later field of that name.
+/// Checks what follows the first word `status`, whatever the syntax, and every field whose name ends with it.
 fn has_unknown_status(ascii: &str) -> bool {
     let mut from_first = words(ascii).skip_while(|word| !["status", "statuscode"].contains(word));
     let is_first_unknown = from_first.next().is_some() && !is_success(from_first);
 
-    is_first_unknown || values_of(ascii, "status").any(|value| !is_success(words(value)))
+    is_first_unknown
+        || fields_ending_in(ascii, "status").any(|(_, value)| !is_success(words(value)))
 }
 
 fn is_success<'a>(mut status: impl Iterator<Item = &'a str>) -> bool {
@@ -186,7 +201,7 @@ fn is_empty(text: &str) -> bool {
     let bare_value = value.split([',', ';', '&', '<', '}', ']', '\n']).next().unwrap_or_default();
 
     value.is_empty()
-        || NO_ERRORS.contains(&bare_value.trim_end())
+        || NO_ERRORS.contains(&bare_value.trim_end().trim_matches('"'))
         || ["\"\"", "''", "</"].iter().any(|start| value.starts_with(start))
         || value
             .strip_prefix(['[', '{'])
@@ -274,6 +289,11 @@ mod tests {
             (b"DECLINED by the bank", "failure"),
             (br#"{"status":"declined"}"#, "failure"),
             (br#"{"paymentStatus":"declined"}"#, "failure"),
+            (br#"{"paymentStatus":"pending"}"#, "unknown status"),
+            (br#"{"resultCode":"Refused"}"#, "failure"),
+            (br#"{"isSuccess":false}"#, "failure"),
+            (br#"{"approved":false}"#, "failure"),
+            (br#"{"hasError":true}"#, "failure"),
             (br#"{"state":"failed"}"#, "failure"),
             (br#"{"result":"declined"}"#, "failure"),
             (br#"{"errorMessage":"card declined","errorType":"Error"}"#, "failure"),
@@ -313,6 +333,7 @@ mod tests {
             r#"{"statusCode":200,"answer":{"error":null,"errors":[ ]}}"#,
             "<r><status>ok</status><error></error><id>7</id></r>",
             "failed: 0\nerrors: 0",
+            r#"{"errorCode":"0","hasError":false}"#,
             r#"{"state":"CA","errorCode":0,"result":{"failed":0}}"#,
             "thanks, no error was found",
         ] {

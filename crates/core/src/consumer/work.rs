@@ -148,10 +148,11 @@ impl Executor {
         match stored.await {
             Ok(()) => End::Held,
             // Nothing is wrong with the message, so it stays whole at the broker until its key is free.
-            Err(error) if is_refusal(&error) => End::Postponed(
-                format!("it cannot be stored behind the quarantined message of its key: {error}"),
-                HOLD_AGAIN_AFTER,
-            ),
+            Err(error) if is_refusal(&error) => {
+                let (consumer, id) = (self.name.as_str(), work.message.id());
+                tracing::warn!(consumer, id, %error, "a message cannot be held, so it waits at the broker");
+                End::Delayed(error.to_string(), HOLD_AGAIN_AFTER)
+            }
             Err(error) => End::StoreFailed(error.to_string()),
         }
     }

@@ -221,11 +221,12 @@ impl Field {
 /// Spring and systemd require both day fields, so `1-7 * MON` is a common way to write the first Monday.
 /// In cron either may match, and it would run about ten times a month.
 fn refuse_week_of_month(days: &str, weekdays: &str) -> Result<()> {
-    let within_a_week = |item: &&str| {
+    // The last Friday needs the ten days from the 22nd.
+    let is_about_a_week = |item: &&str| {
         let count = DAY.item(item).map_or(0, u64::count_ones);
-        item.contains('-') && !item.contains('/') && count <= 7
+        item.contains('-') && !item.contains('/') && count <= 10
     };
-    let Some(range) = days.split(',').find(within_a_week) else { return Ok(()) };
+    let Some(range) = days.split(',').find(is_about_a_week) else { return Ok(()) };
 
     let cause = format!(
         "the day of the month {range:?} with the day of the week {weekdays:?} would run whenever either matches"

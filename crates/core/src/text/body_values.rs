@@ -6,6 +6,7 @@ use super::body_words::{self, NUMBER_BYTES_MIN, STRING_BYTES_MIN};
 const LINE_BYTES_MAX: usize = 2 << 10;
 /// Only the start of a large body is searched, so that a failure stays cheap.
 const BODY_BYTES_MAX: usize = 256 << 10;
+const INNER_DOCUMENTS_MAX: usize = 16;
 /// An error may show only the start of a long value. This much of the start identifies the value.
 const START_BYTES: usize = 24;
 
@@ -20,16 +21,13 @@ pub fn without_body_values<'a>(
     let mut is_value = vec![false; line.len()];
     for (body, name) in bodies {
         let body = &body[..body.len().min(BODY_BYTES_MAX)];
-        for_each_value(&String::from_utf8_lossy(body), &mut |value| {
-            if Some(value) != name {
-                mark(
-                    line,
-                    value.trim_start().lines().next().unwrap_or_default().trim_end(),
-                    &mut is_value,
-                );
-            }
-        });
-        body_words::mark(line, body, name, &mut is_value);
+
+        // An envelope, such as that of SNS, has its content as a document inside a string.
+        let mut inner_documents = Vec::new();
+        mark_document(line, body, name, &mut is_value, &mut inner_documents);
+        for document in inner_documents.iter().take(INNER_DOCUMENTS_MAX) {
+            mark_document(line, document.as_bytes(), name, &mut is_value, &mut Vec::new());
+        }
     }
 
     let mut shown = String::new();
@@ -41,6 +39,27 @@ pub fn without_body_values<'a>(
         }
     }
     shown
+}
+
+/// Marks what `line` repeats of a document, and collects its strings that are documents themselves.
+fn mark_document(
+    line: &str,
+    document: &[u8],
+    name: Option<&str>,
+    is_value: &mut [bool],
+    inner_documents: &mut Vec<String>,
+) {
+    let text = String::from_utf8_lossy(document);
+
+    for_each_value(&text, &mut |value| {
+        if Some(value) != name {
+            mark(line, value.trim_start().lines().next().unwrap_or_default().trim_end(), is_value);
+        }
+        if value.len() < text.len() && value.trim_start().starts_with(['{', '[', '<']) {
+            inner_documents.push(value.to_owned());
+        }
+    });
+    body_words::mark(line, document, name, is_value);
 }
 
 /// Visits the whole body, its runs of non-ASCII text, and its JSON strings and numbers, but no names of fields.
@@ -86,6 +105,20 @@ fn mark(line: &str, value: &str, is_value: &mut [bool]) {
         let length = line[at..].bytes().zip(value.bytes()).take_while(|(a, b)| a == b).count();
         if length >= START_BYTES || !(splits_word(at) || splits_word(at + length)) {
             is_value[at..at + length].fill(true);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::without_body_values;
+
+    #[test]
+    fn the_values_of_a_document_inside_a_string_are_removed() {
+        for content in [r#"{"name":"Lovelace"}"#, "<name>Lovelace</name>"] {
+            let body = serde_json::json!({ "Message": content }).to_string();
+            let shown = without_body_values("no patient Lovelace", [(body.as_bytes(), None)]);
+            assert_eq!(shown, "no patient ...", "{content}");
         }
     }
 }

@@ -162,7 +162,7 @@ where
             }
         }
         if let Err(StepError::Handler(failure)) = &finished
-            && may_have_gone_on(failure)
+            && may_have_gone_on(Dialect::MySql, failure)
             && execute(&mut transaction, ADMIT, marker()).await.is_ok_and(|rows| rows > 0)
         {
             finished = Err(guard.wrote_alone(failure));

@@ -87,12 +87,22 @@ pub(in crate::worker) async fn guess_relays(
     Ok(())
 }
 
-/// `registry` must have been read before this worker registered.
+/// Keeps a new subscriber from taking a target's topics. `registry` must have been read before this worker registered.
 pub(in crate::worker) async fn keep_published_topics(
     setup: &Setup,
     registry: &Subscribers,
 ) -> Result<()> {
-    if !registry.has_unrecorded_target() && !replaces_relay(setup, registry).await? {
+    let targets = setup.routes.as_ref().and_then(listing);
+    let follows_relay = follows_relay(setup, registry).await?;
+
+    // That relay may only be down, or run from cron.
+    if follows_relay && targets.is_none() {
+        let guess = Subscribers::listing(TargetsOf::Relays, Listing::Guessed);
+        return setup.deliveries.register(&guess, Duration::MAX).await;
+    }
+
+    let replaces_relay = follows_relay && matches!(targets, Some(Listing::Unsubscribed));
+    if !replaces_relay && !registry.has_unrecorded_target() {
         return Ok(());
     }
 
@@ -102,10 +112,10 @@ pub(in crate::worker) async fn keep_published_topics(
     }
 }
 
-/// Whether this worker's `to` takes over from a relay, which records no topics while there is no subscriber.
-async fn replaces_relay(setup: &Setup, registry: &Subscribers) -> Result<bool> {
-    let has_to = matches!(setup.routes.as_ref().and_then(listing), Some(Listing::Unsubscribed));
-    if !has_to || !registry.is_empty() {
+/// Whether this is the first worker of an outbox from which a relay has published. A relay lists itself
+/// and its topics only once there is a subscriber.
+async fn follows_relay(setup: &Setup, registry: &Subscribers) -> Result<bool> {
+    if !registry.is_empty() {
         return Ok(false);
     }
 

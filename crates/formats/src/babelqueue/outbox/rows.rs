@@ -6,7 +6,7 @@ use sendoff_core::store::{ColumnKind, ExternalColumn, ExternalRow, ReadRow, Unre
 use crate::babelqueue::DEFAULT_QUEUE;
 use crate::babelqueue::bindings::nats;
 
-/// The source of these messages, since envelopes name none.
+/// The default source of these messages, since envelopes name none.
 pub const SOURCE: &str = "babelqueue";
 
 /// Reads rows with `seq`, `queue` and `body`.
@@ -14,8 +14,24 @@ pub const SOURCE: &str = "babelqueue";
 /// The queue is the topic (`default` if blank), and the body is published unchanged. An envelope
 /// supplies the message id and six headers, as in [`nats::project`]. Any other body is published
 /// without headers, with the id `row-` followed by its `seq`.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct EnvelopeRows;
+#[derive(Debug, Clone)]
+pub struct EnvelopeRows {
+    source: String,
+}
+
+impl EnvelopeRows {
+    /// Gives the messages this source. Two tables need different ones unless their ids are unique across both.
+    #[must_use]
+    pub fn of_source(source: &str) -> Self {
+        Self { source: source.to_owned() }
+    }
+}
+
+impl Default for EnvelopeRows {
+    fn default() -> Self {
+        Self::of_source(SOURCE)
+    }
+}
 
 impl ReadRow for EnvelopeRows {
     fn columns(&self) -> &[ExternalColumn] {
@@ -43,8 +59,15 @@ impl ReadRow for EnvelopeRows {
         }
         let restored = |id: &str| {
             let (headers, body) = (headers.clone(), body.clone());
-            let stored =
-                StoredMessage { id, source: SOURCE, topic, key: None, headers, body, due_at: None };
+            let stored = StoredMessage {
+                id,
+                source: &self.source,
+                topic,
+                key: None,
+                headers,
+                body,
+                due_at: None,
+            };
             Message::restore(stored)
         };
         if let Some(Ok(message)) = id.as_deref().map(restored) {

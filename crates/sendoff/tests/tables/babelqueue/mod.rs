@@ -93,7 +93,7 @@ fn envelope(number: i64) -> Envelope {
 }
 
 fn table(db: &Database) -> Table {
-    db.layout(&Layout::babelqueue(), EnvelopeRows)
+    db.layout(&Layout::babelqueue(), EnvelopeRows::default())
 }
 
 /// Creates the table and writes `count` envelopes.

@@ -20,7 +20,7 @@ const OF_PHP: &str = r#"{"job":"urn:babel:orders:created","trace_id":"trace-abc-
 async fn babelqueue_on_sqlite_arrives_in_jetstream_byte_for_byte_with_its_projection() {
     let nats = Nats::start().unwrap();
     let db = Database::sqlite();
-    let table = db.layout(&Layout::babelqueue(), EnvelopeRows);
+    let table = db.layout(&Layout::babelqueue(), EnvelopeRows::default());
     table.migrate().await.unwrap();
     db.execute(&format!(
         "INSERT INTO babelqueue_outbox (queue, body, created_at) VALUES ('orders', '{OF_PHP}', \

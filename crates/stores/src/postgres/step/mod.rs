@@ -168,11 +168,8 @@ fn is_missing_cursor(state: Option<&str>) -> bool {
 /// Makes a failure permanent if the handler went on after its transaction had ended, since a retry
 /// would repeat those writes. `probe_state` is the code with which [`PROBE`] has failed.
 fn after_probe(error: HandlerError, probe_state: Option<&str>) -> HandlerError {
-    let text = error.to_string();
     // If the handler has left a transaction of its own open, the check that missed the cursor has aborted it.
-    let has_ended = is_missing_cursor(probe_state) || text.contains(ENDED);
-    let is_refused_commit = text.contains("a handler must not commit");
-    if !has_ended || is_refused_commit {
+    if !is_missing_cursor(probe_state) && !error.to_string().contains(ENDED) {
         return error;
     }
 

@@ -22,15 +22,9 @@ pub(crate) const CHECK_CLAIM: &str =
 
 pub(crate) const KEEP_RESULT: &str = "REPLACE INTO sendoff_barrier_result VALUES (?, ?, ?, ?)";
 
-/// Parts of the errors with which MySQL and SQLite roll a transaction back by themselves.
-const ROLLBACK_ERRORS: [&str; 6] = [
-    "Deadlock found",
-    "Record has changed",
-    "Lock wait timeout",
-    "disk is full",
-    "disk I/O error",
-    "interrupted",
-];
+/// Parts of the errors with which each database rolls a transaction back by itself.
+const MYSQL_ROLLBACKS: [&str; 3] = ["Deadlock found", "Record has changed", "Lock wait timeout"];
+const SQLITE_ROLLBACKS: [&str; 3] = ["database or disk is full", "disk I/O error", "interrupted"];
 
 /// The statement that keeps the result that the handler has set for its delivery, if any.
 pub(crate) fn keep_delivery_result(
@@ -92,9 +86,12 @@ impl<'a> Guard<'a> {
 /// Whether the handler may have written after a rollback, which it has not if it passes on the error that caused one.
 ///
 /// If so, insert the marker again. That succeeds only after a rollback.
-pub(crate) fn may_have_gone_on(error: &HandlerError) -> bool {
+pub(crate) fn may_have_gone_on(dialect: Dialect, error: &HandlerError) -> bool {
+    let rollbacks =
+        if matches!(dialect, Dialect::MySql) { MYSQL_ROLLBACKS } else { SQLITE_ROLLBACKS };
+
     let text = error.to_string();
-    !ROLLBACK_ERRORS.iter().any(|part| text.contains(part))
+    !rollbacks.iter().any(|part| text.contains(part))
 }
 
 pub(crate) fn rolled_back() -> StepError {

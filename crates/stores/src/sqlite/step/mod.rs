@@ -171,7 +171,7 @@ where
             finished = Err(rolled_back());
         }
         if let Err(StepError::Handler(failure)) = &finished
-            && may_have_gone_on(failure)
+            && may_have_gone_on(Dialect::Sqlite, failure)
             && execute(ADMIT, &guard.marker()).is_ok_and(|rows| rows > 0)
         {
             finished = Err(guard.wrote_alone(failure));

@@ -112,7 +112,7 @@ where
                 restored.and_then(|rows| if rows == 0 { Err(rolled_back()) } else { Ok(()) });
         }
         if let Err(StepError::Handler(failure)) = &finished
-            && may_have_gone_on(failure)
+            && may_have_gone_on(Dialect::Sqlite, failure)
             && execute(&mut transaction, ADMIT, &guard.marker()).await.is_ok_and(|rows| rows > 0)
         {
             finished = Err(guard.wrote_alone(failure));
