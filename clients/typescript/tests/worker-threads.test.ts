@@ -10,9 +10,15 @@ import { shop } from "./worker-support.ts";
 
 const APPLICATION = fileURLToPath(new URL("threads-app.ts", import.meta.url));
 
-test("a thread that imports the application starts no second worker", async (t) => {
-  const { db } = await shop(t, drivers[0]);
-  const { stdout } = await promisify(execFile)(process.execPath, ["--no-warnings", APPLICATION, db.url]);
+for (const [name, order, expected] of [
+  ["a thread that imports the application starts no second worker", "worker first", "main true\nthread false\n"],
+  ["a thread that is older than the worker starts no second one", "thread first", "main true\nthread false\n"],
+  ["a worker that only a thread runs starts there", "thread only", "main false\nthread true\n"],
+]) {
+  test(name, async (t) => {
+    const { db } = await shop(t, drivers[0]);
+    const { stdout } = await promisify(execFile)(process.execPath, ["--no-warnings", APPLICATION, db.url, order]);
 
-  assert.equal(stdout, "main true\nthread false\n");
-});
+    assert.equal(stdout, expected);
+  });
+}
