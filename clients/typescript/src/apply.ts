@@ -7,7 +7,7 @@ import type { Delivery } from "./delivery.js";
 import { driverFor } from "./drivers/detect.js";
 import { type Driver, ended } from "./drivers/driver.js";
 import { invalid } from "./errors.js";
-import { checkCursor, Guard } from "./guard.js";
+import { checkCursor, Guard, hasStoppedAtRollback } from "./guard.js";
 import { type InboxKey, record, recordAll } from "./inbox.js";
 import { type Operation, run } from "./operation.js";
 import { Supervisor } from "./supervisor.js";
@@ -99,6 +99,9 @@ export async function applyOnce(driver: Driver, { database, consumer, deliveries
         supervisor.checkRunning();
         // A handle that has ended has refused the handler's later writes.
         if (ended.has(tx)) throw error;
+        if (driver.dialect === "mysql" && !driver.alwaysPrepares && (await hasStoppedAtRollback(tx, error))) throw error;
+
+        supervisor.checkRunning();
         throw await supervisor.afterFailure(tx, () => guard.fail(error, supervisor.savepoint.hasChainedRollback));
       }
     }

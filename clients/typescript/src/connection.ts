@@ -58,8 +58,9 @@ export type SyncConnection = { pragma: Method; inTransaction: boolean } | { run(
  *   the delivery. A nested transaction commits or rolls back its own savepoint.
  *
  * Any other commit is not deferred. PostgreSQL refuses it. On the other databases, a message that fails after such a
- * commit is quarantined instead of retried. So is one whose transaction is rolled back in any other way, unless the
- * handler passes on the database's error, or its later statements are refused.
+ * commit is quarantined instead of retried. So is one whose transaction is rolled back in any other way, unless its
+ * later statements are refused. It is also retried if the handler passes on SQLite's error, or passes on MySQL's and
+ * has run no statement after it. For that, an adapter on MySQL must not prepare a statement that has no values.
  */
 export type Connection =
   | SyncConnection

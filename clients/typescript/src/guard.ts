@@ -2,11 +2,12 @@
 
 import { inspect } from "node:util";
 import { checkClaims, type Claim, claimLost, isClaimLost } from "./claim.js";
+import type { Connection } from "./connection.js";
 import type { Driver } from "./drivers/driver.js";
 import { COMMIT_REFUSED } from "./drivers/session.js";
 import { NotInTransaction, Reject } from "./errors.js";
 import { bind, type InboxKey, record, WHERE_KEY } from "./inbox.js";
-import { bindText, execute, type Operation, query } from "./operation.js";
+import { bindText, execute, type Operation, query, readText, run } from "./operation.js";
 
 /** PostgreSQL runs a held cursor's query at COMMIT. This one fails, which turns that COMMIT into a rollback. */
 export const FORBID_COMMIT = `DECLARE sendoff_handler CURSOR WITH HOLD FOR
@@ -17,8 +18,9 @@ const SAVEPOINT = "SAVEPOINT sendoff_handler";
 const IN_FAILED_TRANSACTION = "25P02";
 const INVALID_CURSOR_NAME = "34000";
 const CONSUMER_BYTES_MAX = 255;
-/** The errors with which a database rolls a transaction back by itself. Prisma calls a deadlock a write conflict. */
-const ROLLBACK_ERROR = /must not run COMMIT|Deadlock found|write ?conflict|Record has changed|Lock wait timeout|disk is full|disk I\/O error|interrupted/i;
+/** The errors with which each database can roll a transaction back by itself. */
+const MYSQL_ROLLBACK_ERROR = /Deadlock found|Record has changed|Lock wait timeout/;
+const SQLITE_ROLLBACK_ERROR = /database or disk is full|disk I\/O error|SQLITE_INTERRUPT/;
 
 /** The rejection of a message whose handler could still write after its transaction had ended. */
 export class WentOn extends Reject {
@@ -47,9 +49,33 @@ function failedCheck(cause: unknown): Error {
   return isClaimLost(cause) ? claimLost() : Object.assign(endedEarly(), { cause });
 }
 
-/** A handler that passes on the error of a rollback has written nothing after it. */
-function mayHaveGoneOn(failure: unknown): boolean {
-  return !ROLLBACK_ERROR.test(describe(failure));
+/**
+ * Whether a handler has passed on the error of a MySQL rollback, and has written nothing after it. The error alone does
+ * not show that, because a `finally` block or another branch of `Promise.all` may have run a statement.
+ */
+export async function hasStoppedAtRollback(tx: Connection, failure: unknown): Promise<boolean> {
+  const isLatest = (): Promise<boolean> | boolean => run(tx, () => isLatestError(failure));
+  if (!MYSQL_ROLLBACK_ERROR.test(describe(failure)) || !(await isLatest())) return false;
+
+  try {
+    // Other branches may still write. Both statements are queued at once, so such a write is either noticed or rolled back.
+    const [isStillLatest] = await Promise.all([isLatest(), run(tx, () => execute("ROLLBACK AND CHAIN"))]);
+    return isStillLatest;
+  } catch {
+    return false;
+  }
+}
+
+/** MySQL and MariaDB forget a session's error at the next statement that uses a table. */
+function* isLatestError(failure: unknown): Operation<boolean> {
+  try {
+    const errors = yield* query("SHOW ERRORS");
+    const phrases = errors.map((error) => MYSQL_ROLLBACK_ERROR.exec(readText(error["Message"]) ?? "")?.[0]);
+    return phrases.some((phrase) => phrase !== undefined && describe(failure).includes(phrase));
+  } catch {
+    // The connection is closed, or its driver prepares every statement, which MySQL does not allow for this one.
+    return false;
+  }
 }
 
 /** Each library wraps a database's error in its own way. */
@@ -70,7 +96,7 @@ function hasState(error: unknown, state: string): boolean {
 /** Returns a rejection if the handler's PostgreSQL transaction has ended and its connection accepts statements, and otherwise the failure. */
 export function* explainFailure(failure: unknown): Operation<unknown> {
   try {
-    if (mayHaveGoneOn(failure)) yield* execute(CHECK_CURSOR);
+    yield* execute(CHECK_CURSOR);
   } catch (error) {
     // If the handler has left a transaction of its own open, the check that missed the cursor has aborted it.
     const hasEnded = hasState(error, INVALID_CURSOR_NAME) || (hasState(error, IN_FAILED_TRANSACTION) && hasMissedCursor(failure));
@@ -133,8 +159,12 @@ export class Guard {
    * If one has reached the database after all, the new marker commits too, and the next attempt finds it.
    */
   *fail(failure: unknown, hasChainedRollback: boolean): Operation<unknown> {
+    const { dialect } = this.#driver;
+    // SQLite cannot tell what has run since its error, so a handler that passes the error on is taken to have stopped there.
+    if (dialect === "sqlite" && SQLITE_ROLLBACK_ERROR.test(describe(failure))) return failure;
+
     try {
-      const hasLostMarker = mayHaveGoneOn(failure) && (yield* record(this.#driver.dialect, this.#marker));
+      const hasLostMarker = yield* record(dialect, this.#marker);
       if (hasLostMarker && !hasChainedRollback) return new WentOn(this.#advice, failure);
     } catch {
       // The connection refuses statements, so it has refused the handler's later writes too.

@@ -46,14 +46,28 @@ export const cases: Case[] = [
   { name: "leaves a value in a batch", needs: ["batches"], steps: ["set context"], first: "applied", rows: ["after", "before"] },
   { name: "writes after a deadlock", needs: ["mysql2"], steps: ["swallow deadlock", "write b"], ...FAILS },
   { name: "passes on a deadlock in its own error", needs: ["mysql"], steps: ["wrap deadlock"], ...FAILS },
+  { name: "has queued a write behind a deadlock", needs: ["mysql"], steps: ["deadlock ahead of a write"], ...FAILS, alone: ["b"] },
+  { name: "writes, then passes on a deadlock", needs: ["mysql"], steps: ["deadlock, then write"], ...FAILS, alone: ["b"] },
+  { name: "writes, then passes on a refused commit", needs: ["postgres"], steps: ["commit, then write"], ...FAILS, alone: ["b"] },
+  {
+    name: "is rolled back, then writes and throws an error that resembles SQLite's",
+    needs: [],
+    steps: ["real rollback", "write b", "real commit", "throw interruption"],
+    ...FAILS,
+    alone: ["b"],
+  },
   { name: "rolls back, then throws", needs: ["deferred commits"], steps: ["write a", "rollback", "throw"], ...FAILS },
 ];
 
 /** Gives the case its other outcome if the case's rollback ends the transaction, and the driver then still accepts statements. */
 export function forDriver(one: Case, name: string, dialect: Dialect, client: Client): Case {
+  // Prisma skips the write, as the rest of a failed batch, but Sendoff cannot know that.
+  if (name === "Prisma" && one.steps.includes("deadlock ahead of a write")) return { ...one, first: "rejected", rows: [] };
+
   const isDeferred = one.steps.includes("rollback") && Boolean(client.commits);
   const refusesWrites = dialect === "postgres" ? /pg|Knex|Kysely|TypeORM|Sequelize/.test(name) : name === "Bun.SQL" && dialect === "sqlite";
-  return !one.alone || isDeferred || refusesWrites || client.refusesAfterEnd ? one : { ...one, first: "rejected", rows: one.alone };
+  const watchesDeadlocks = one.steps.some((step) => step.includes("deadlock")) && /mysql2|Drizzle|Knex|TypeORM|Sequelize|Prisma/.test(name);
+  return !one.alone || isDeferred || refusesWrites || watchesDeadlocks || client.refusesAfterEnd ? one : { ...one, first: "rejected", rows: one.alone };
 }
 
 export function holds(need: string, entry: Entry, name: string, dialect: Dialect, client: Client): boolean {
@@ -92,17 +106,18 @@ export function compile(steps: string[], { dialect, db, client, retried, backgro
   const isPostgres = dialect === "postgres";
   const write = (tx: Connection, row: string): unknown => client.execute(tx, `INSERT INTO effects (id) VALUES ('${row}')`);
   const ignoring = (call: () => unknown): Promise<unknown> => (async () => call())().catch(() => {});
-  async function deadlock(tx: Connection): Promise<void> {
+  async function deadlock(tx: Connection, alongside?: () => unknown): Promise<void> {
     await client.execute(tx, "UPDATE stock SET units = 1 WHERE id = 1");
     // InnoDB rolls back the transaction that has written less.
     await db.query("BEGIN");
     await db.query(`INSERT INTO stock (id) VALUES ${Array.from({ length: 99 }, (_, n) => `(${n + 2})`)}`);
     const rival = db.query("UPDATE stock SET units = 2 WHERE id = 1").then(() => db.query("ROLLBACK"));
-    await Promise.resolve(client.execute(tx, "INSERT INTO stock (id) VALUES (2)")).finally(() => rival);
+    await Promise.all([client.execute(tx, "INSERT INTO stock (id) VALUES (2)"), alongside?.()]).finally(() => rival);
   }
   const known: Record<string, (tx: Connection) => unknown> = {
     throw: () => fail(),
     "throw connection error": () => fail(Object.assign(new Error("read ECONNRESET"), { code: "ECONNRESET" })),
+    "throw interruption": () => fail(new Error("the upload was interrupted")),
     reject: () => fail(new Reject()),
     "reject, wrapped": () => fail(new Error("wrapped", { cause: new AggregateError([new Reject()]) })),
     "postpone, wrapped": () => fail(new Error("wrapped", { cause: new AggregateError([new RetryAfter(50)]) })),
@@ -136,6 +151,9 @@ export function compile(steps: string[], { dialect, db, client, retried, backgro
     "swallow error": (tx) => ignoring(() => client.execute(tx, "INSERT INTO stock VALUES (1, 0)")),
     "swallow deadlock": (tx) => ignoring(() => deadlock(tx)),
     "wrap deadlock": (tx) => deadlock(tx).catch((cause: unknown) => fail(new Error("wrapped", { cause }))),
+    "deadlock ahead of a write": (tx) => deadlock(tx, () => write(tx, "b")),
+    "deadlock, then write": (tx) => deadlock(tx).finally(() => write(tx, "b")),
+    "commit, then write": (tx) => Promise.resolve(client.execute(tx, "COMMIT /* not recognized */")).finally(() => write(tx, "b")),
     "break deferred constraint": (tx) => client.execute(tx, "INSERT INTO stock VALUES (2, 0)"),
     async "lose connection"(tx) {
       await client.execute(tx, isPostgres ? "LOCK stock" : "DO GET_LOCK(DATABASE(), 0)");

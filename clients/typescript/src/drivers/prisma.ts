@@ -1,4 +1,5 @@
 import { setImmediate } from "node:timers/promises";
+import { transactionEnded } from "../errors.js";
 import { type AsyncDriver, type Dialect, nativeSql, type Row, type Supervision, type Transact, type Value } from "./driver.js";
 import { type PrismaPg, protectPrismaPool } from "./pg.js";
 
@@ -11,6 +12,7 @@ export interface Prisma {
   $connect?: unknown;
   $queryRawUnsafe(sql: string, ...values: Value[]): Promise<Row[]>;
   $executeRawUnsafe(sql: string, ...values: Value[]): Promise<number>;
+  $extends(extension: object): Prisma;
   $transaction<T>(work: (tx: object) => Promise<T>, options: Limits): Promise<T>;
 }
 
@@ -18,6 +20,8 @@ const DIALECTS: Record<string, Dialect> = { postgresql: "postgres", mysql: "mysq
 const LEVELS = { "read uncommitted": "ReadUncommitted", "read committed": "ReadCommitted", "repeatable read": "RepeatableRead", serializable: "Serializable" };
 const DEFAULTS: Limits = { maxWait: 2000, timeout: 5000 };
 const LIMIT_MS = 1_800_000;
+/** A deadlock, which Prisma also calls a write conflict, and a conflict under MariaDB's snapshot isolation. */
+const ROLLBACK_ERROR = /Deadlock found|write ?conflict|Record has changed/i;
 
 export function prisma(db: Prisma): AsyncDriver | undefined {
   const dialect = DIALECTS[db["_activeProvider"]];
@@ -25,7 +29,10 @@ export function prisma(db: Prisma): AsyncDriver | undefined {
   const factory = db["_engineConfig"]?.adapter;
   if (dialect === "postgres" && factory) protectPrismaPool(factory);
   const inTransaction = db.$connect === undefined;
-  const transaction: Transact = (work, supervision) => db.$transaction(work, { ...limits(db, supervision?.limitMs), ...isolationOption(supervision) });
+  const transaction: Transact = (work, supervision) => {
+    const client = dialect === "mysql" && supervision ? untilRollback(db) : db;
+    return client.$transaction(work, { ...limits(db, supervision?.limitMs), ...isolationOption(supervision) });
+  };
   return {
     sync: false,
     dialect,
@@ -40,6 +47,30 @@ export function prisma(db: Prisma): AsyncDriver | undefined {
     },
     transaction: inTransaction ? undefined : transaction,
   };
+}
+
+/**
+ * Returns a client for one transaction, which refuses operations once MySQL has rolled that back.
+ * If another operation was already running, it may commit alone. Then nothing is refused, so that the guard finds its marker gone.
+ */
+function untilRollback(db: Prisma): Prisma {
+  let runningCount = 0;
+  let hasEnded = false;
+
+  async function $allOperations({ args, query }: { args: unknown; query(args: unknown): Promise<unknown> }): Promise<unknown> {
+    if (hasEnded) throw transactionEnded();
+
+    runningCount++;
+    try {
+      return await query(args);
+    } catch (error) {
+      if (runningCount === 1 && ROLLBACK_ERROR.test(String(error))) hasEnded = true;
+      throw error;
+    } finally {
+      runningCount--;
+    }
+  }
+  return db.$extends({ query: { $allOperations } });
 }
 
 export function isolationOption(supervision: Supervision | undefined): { isolationLevel: string } | undefined {

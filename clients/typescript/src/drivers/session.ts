@@ -88,8 +88,9 @@ function mysql2Session(core: Mysql2Core): Session {
 }
 
 function destroy(core: Mysql2Core): void {
-  core.on("error", () => {})["_handleFatalError"](closed());
+  // The socket goes first, because mysql2 would end it gracefully, and so send a statement that `watch` is holding back.
   core.stream.destroy();
+  core.on("error", () => {})["_handleFatalError"](closed());
 }
 
 /** MySQL may not notice a closed socket during a statement. */
