@@ -4,7 +4,7 @@ import sqlite3
 import threading
 import traceback
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, nullcontext, suppress
+from contextlib import closing, contextmanager, nullcontext, suppress
 from operator import attrgetter
 
 import drivers
@@ -96,10 +96,27 @@ def test_a_helper_can_catch_a_deferred_constraint_at_its_commit(driver, store):
 @modes
 @only(lambda driver: driver.dialect == "postgres")
 def test_postgres_refuses_a_commit_statement(driver, store, autocommit):
+    async def apply(connection, _):
+        await drivers.add_effect(driver, connection, 1)
+        with pytest.raises(Exception, match="must not run COMMIT") as refusal:
+            await drivers.resolve(driver.execute(connection, "COMMIT"))
+        raise refusal.value
+
     request = delivery("t")
-    with pytest.raises(Exception, match="must not run COMMIT"):
-        handler(driver, store, 1, "COMMIT", autocommit=autocommit)(*request)
+    assert drivers.handler(driver, store.url, apply, autocommit)(*request) == 422
     assert (handler(driver, store, 2)(*request), effects(store)) == (204, [2])
+
+
+@modes
+@only(lambda driver: driver.dialect == "postgres")
+def test_a_write_after_a_refused_commit_that_propagates_is_not_repeated(driver, store, autocommit):
+    async def apply(connection, _):
+        try:
+            await drivers.resolve(driver.execute(connection, "COMMIT"))
+        finally:
+            await drivers.add_effect(driver, connection, 1)
+
+    assert drivers.handler(driver, store.url, apply, autocommit)(*delivery("t")) == 422
 
 
 @modes
@@ -122,6 +139,40 @@ def test_a_commit_that_cannot_be_deferred_is_not_repeated(driver, store, autocom
 def test_a_write_after_a_rollback_statement_is_not_repeated(driver, store, autocommit, caplog):
     assert handler(driver, store, 1, "ROLLBACK", 2, ZeroDivisionError, autocommit=autocommit)(*delivery("t")) == 422
     assert "its later writes may have committed" in caplog.text
+
+
+def test_an_applications_error_with_sqlites_words_does_not_count_as_a_rollback(driver, store):
+    async def apply(connection, _):
+        await drivers.resolve(driver.execute(connection, "ROLLBACK"))
+        await drivers.add_effect(driver, connection, 1)
+        raise OSError("the upload was interrupted by a disk I/O error, or the disk is full")
+
+    assert drivers.handler(driver, store.url, apply)(*delivery("t")) == 422
+
+
+def test_an_error_that_is_its_own_cause_does_not_count_as_a_rollback(driver, store):
+    async def apply(connection, _):
+        await drivers.resolve(driver.execute(connection, "ROLLBACK"))
+        error = KeyError()
+        raise error from error
+
+    assert drivers.handler(driver, store.url, apply)(*delivery("t")) == 422
+
+
+@only(lambda driver: driver.dialect == "sqlite")
+def test_a_full_sqlite_database_that_propagates_is_retried(driver, store):
+    # The limit belongs to the connection, and SQLite raises it to the present size of the file.
+    steps = ("PRAGMA max_page_count = 1", "INSERT INTO effects VALUES (zeroblob(50000000))")
+
+    async def apply(connection, _):
+        try:
+            for step in steps:
+                await drivers.resolve(driver.execute(connection, step))
+        finally:
+            await drivers.resolve(driver.execute(connection, "PRAGMA max_page_count = 1000000"))
+
+    error = assert_is_retried(driver, store, drivers.handler(driver, store.url, apply), Exception)
+    assert "disk is full" in "".join(traceback.format_exception(error))
 
 
 @modes
@@ -163,6 +214,17 @@ def test_a_handler_that_rolls_back_a_session_of_its_own_and_raises_is_retried(dr
     assert_is_retried(driver, store, drivers.handler(driver, store.url, apply), ZeroDivisionError)
 
 
+@contextmanager
+def rival_for_seats(store):
+    """Holds seat 1 and asks for seat 0, so a transaction that holds seat 0 and asks for seat 1 loses a deadlock."""
+    with drivers.plain_connection(store.url) as rival, ThreadPoolExecutor() as threads:
+        rival.begin()
+        # The server rolls back the transaction that has written less.
+        rival.cursor().executemany("INSERT INTO seats VALUES (%s)", [(n,) for n in range(1, 100)])
+        threads.submit(rival.cursor().execute, "INSERT INTO seats VALUES (0)")
+        yield
+
+
 @only(lambda driver: driver.dialect == "mysql")
 @pytest.mark.parametrize("reaction", ["none", "wrap", "group", "roll back"])
 def test_a_deadlock_that_propagates_is_retried(driver, store, reaction):
@@ -170,11 +232,7 @@ def test_a_deadlock_that_propagates_is_retried(driver, store, reaction):
 
     async def lose_deadlock(connection):
         await drivers.resolve(driver.execute(connection, "INSERT INTO seats VALUES (0)"))
-        with drivers.plain_connection(store.url) as rival, ThreadPoolExecutor() as threads:
-            rival.begin()
-            # The server rolls back the transaction that has written less.
-            rival.cursor().executemany("INSERT INTO seats VALUES (%s)", [(n,) for n in range(1, 100)])
-            threads.submit(rival.cursor().execute, "INSERT INTO seats VALUES (0)")
+        with rival_for_seats(store):
             await drivers.resolve(driver.execute(connection, "INSERT INTO seats VALUES (1)"))
 
     async def apply(connection, _):
@@ -191,6 +249,28 @@ def test_a_deadlock_that_propagates_is_retried(driver, store, reaction):
 
     error = assert_is_retried(driver, store, drivers.handler(driver, store.url, apply), Exception)
     assert "Deadlock found" in "".join(traceback.format_exception(error))
+
+
+@drivers.slow
+@only(lambda driver: driver.dialect == "mysql" and isinstance(driver, drivers.SqlAlchemy))
+def test_a_deadlock_in_a_sessions_flush_is_retried(driver, store):
+    from sqlalchemy import Column, Integer
+    from sqlalchemy.orm import declarative_base
+
+    class Seat(declarative_base()):
+        __tablename__ = "seats"
+        n = Column(Integer, primary_key=True, autoincrement=False)
+
+    async def apply(session, _):
+        session.add(Seat(n=0))
+        await drivers.resolve(session.flush())
+
+        with rival_for_seats(store):
+            session.add(Seat(n=1))
+            await drivers.resolve(session.flush())
+
+    store.query("CREATE TABLE IF NOT EXISTS seats (n integer PRIMARY KEY)")
+    assert_is_retried(driver, store, drivers.handler(driver, store.url, apply), Exception)
 
 
 @only(lambda driver: driver.name == "pymysql")

@@ -1,11 +1,12 @@
 """Keeps a retry from repeating writes if a transaction ends inside a handler, as by COMMIT, ROLLBACK or MySQL's DDL."""
 
 import re
+from collections import deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 
 from ._claims import Claims, check_claims
-from ._drivers import Database, package_names
+from ._drivers import Database, Dialect, package_names
 from ._errors import NotInTransaction, Reject, SendoffError, has_sqlstate, members
 from ._inbox import record
 from ._message import Message
@@ -20,11 +21,10 @@ _SAVEPOINT = "SAVEPOINT sendoff_handler"
 _NO_SUCH_CURSOR = "34000"
 _RECORD = "WHERE consumer = ? AND source = ? AND id = ?"
 _CONSUMER_BYTES_MAX = 255
-_CHAINED_ERRORS_MAX = 16
+_CHAINED_ERRORS_MAX = 256
 # The errors with which a database rolls a transaction back by itself.
-_ROLLBACK_ERROR = re.compile(
-    "must not run COMMIT|Deadlock found|Record has changed|Lock wait timeout|disk is full|disk I/O error|interrupted"
-)
+_MYSQL_ROLLBACK_ERROR = re.compile("Deadlock found|Record has changed|Lock wait timeout")
+_SQLITE_ROLLBACK_ERROR = re.compile("disk is full|disk I/O error|interrupted")
 
 _ROLLED_BACK = "the handler's transaction was rolled back, as after an ignored database error or a lost connection"
 _WROTE_ALONE = (
@@ -51,7 +51,8 @@ async def _forbid_commit(db: Database, claims: Claims, has_called_rollback: Call
     try:
         yield
     except Exception as error:
-        if not _passes_on_rollback(error) and await _has_lost_cursor(db) and not has_called_rollback():
+        # The error of a refused commit is not trusted, because a `finally` block may have written after it.
+        if await _has_lost_cursor(db) and not has_called_rollback():
             raise _final_rejection(_WROTE_ALONE) from error
         raise
 
@@ -96,7 +97,7 @@ async def _mark_running(
             is_known_to_have_ended = True
             raise NotInTransaction(_ROLLED_BACK)
     except Exception as error:
-        has_lost_marker = not _passes_on_rollback(error) and await _has_lost_marker(db, marker, message)
+        has_lost_marker = not _passes_on_rollback(error, db.dialect) and await _has_lost_marker(db, marker, message)
         if is_known_to_have_ended or (has_lost_marker and not has_called_rollback()):
             if db.dialect == "sqlite":
                 # With `autocommit=False`, sqlite3's rollback would fail outside a transaction, and hide the rejection.
@@ -117,19 +118,33 @@ async def _has_lost_marker(db: Database, marker: str, message: Message) -> bool:
     return False
 
 
-def _passes_on_rollback(error: BaseException | None, depth: int = _CHAINED_ERRORS_MAX) -> bool:
+def _passes_on_rollback(raised: BaseException, dialect: Dialect) -> bool:
     """A handler that passes on the error of a rollback has written nothing after it."""
-    if error is None or depth == 0:
-        return False
+    pending = deque([raised])
+    seen_ids: set[int] = set()
 
-    # An application's exception may fail to print.
-    with suppress(Exception):
-        if _ROLLBACK_ERROR.search(str(error)):
+    while pending and len(seen_ids) < _CHAINED_ERRORS_MAX:
+        error = pending.popleft()
+        if id(error) in seen_ids:
+            continue
+        seen_ids.add(id(error))
+
+        if _is_rollback_error(error, dialect):
             return True
 
-    # After a deadlock, a rollback to a savepoint fails too, and its error has the deadlock only as its context.
-    inner_errors = (*members(error), error.__cause__ or error.__context__)
-    return any(_passes_on_rollback(inner, depth - 1) for inner in inner_errors)
+        # After a deadlock, a rollback to a savepoint fails too, and its error has the deadlock only as its context.
+        pending.extend(inner for inner in (error.__cause__, error.__context__, *members(error)) if inner is not None)
+    return False
+
+
+def _is_rollback_error(error: BaseException, dialect: Dialect) -> bool:
+    # An application's exception may fail to print.
+    with suppress(Exception):
+        if dialect == "sqlite":
+            # SQLite's words are so common that an application's own error may have them too.
+            return "sqlite3" in package_names(error) and bool(_SQLITE_ROLLBACK_ERROR.search(str(error)))
+        return bool(_MYSQL_ROLLBACK_ERROR.search(str(error)))
+    return False
 
 
 def _watch_rollback_calls(db: Database, may_stand_in: bool) -> Callable[[], bool]:
