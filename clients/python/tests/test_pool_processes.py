@@ -36,6 +36,9 @@ if IMPORTS_AT_ONCE or __name__ == "__main__":
     import application
 
 if __name__ == "__main__":
+    if PRELOADS:
+        multiprocessing.set_forkserver_preload(["application", "preloaded"])
+
     application.report("parent")
     with multiprocessing.Pool(1) as pool:
         pool.apply(application.report, ["pool"])
@@ -54,13 +57,15 @@ def test_only_a_servers_processes_and_with_blocks_start_a_worker(new_store, tmp_
     variables = {"STORE": new_store("sqlite").prepare().url}
     (tmp_path / "application.py").write_text(APPLICATION)
     (tmp_path / "uvicorn.py").write_text(SERVER)
-    expected = {"parent": True, "pool": False, "executor": False, "block": True, "process": False, "server": True}
+    (tmp_path / "preloaded.py").write_text("import application; application.report('fork server')")
+    children = {"pool": False, "executor": False, "block": True, "process": False, "server": True}
 
-    for imports_at_once in (True, False):
-        (tmp_path / "main.py").write_text(f"IMPORTS_AT_ONCE = {imports_at_once}\n{MAIN}")
+    for imports_at_once, preloads in [(True, False), (False, False), (False, True)]:
+        (tmp_path / "main.py").write_text(f"IMPORTS_AT_ONCE = {imports_at_once}\nPRELOADS = {preloads}\n{MAIN}")
         command = [sys.executable, "main.py"]
+        expected = {"parent": True} | ({"fork server": False} if preloads else {}) | children
 
-        with subtests.test(imports_at_once=imports_at_once):
+        with subtests.test(imports_at_once=imports_at_once, preloads=preloads):
             with running(command, variables, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as program:
                 output, _ = program.communicate(timeout=PATIENCE_SECONDS)
             assert output.splitlines() == [f"{name} {is_running}" for name, is_running in expected.items()]

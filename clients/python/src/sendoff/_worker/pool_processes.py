@@ -19,6 +19,8 @@ _POOL_LOOPS = {
     ("joblib.externals.loky.process_executor", "_process_worker"),
     ("loky.process_executor", "_process_worker"),
 }
+_FORK_SERVER_MAIN = ("multiprocessing.forkserver", "main")
+_FORK_SERVER_CHILD = ("multiprocessing.forkserver", "_serve_one")
 # They start the processes that serve requests with `multiprocessing`.
 _SERVERS = ("uvicorn", "hypercorn", "granian")
 
@@ -28,13 +30,23 @@ def is_pool_process() -> bool:
     if threading.current_thread() is not threading.main_thread():
         return False
 
-    stack = walk_stack(sys._getframe())
-    return any((frame.f_globals.get("__name__"), frame.f_code.co_name) in _POOL_LOOPS for frame, _ in stack)
+    return not _POOL_LOOPS.isdisjoint(_callers())
 
 
 def is_repeating_parents_imports() -> bool:
     """The new process does not know yet what it will run."""
-    return getattr(multiprocessing.current_process(), "_inheriting", False)
+    return getattr(multiprocessing.current_process(), "_inheriting", False) or _is_fork_server()
+
+
+def _is_fork_server() -> bool:
+    """It imports the modules of `set_forkserver_preload`. The processes that it forks inherit its stack."""
+    callers = _callers()
+    return _FORK_SERVER_MAIN in callers and _FORK_SERVER_CHILD not in callers
+
+
+def _callers() -> set[tuple[str | None, str]]:
+    """The module and the name of each function on this thread's stack."""
+    return {(frame.f_globals.get("__name__"), frame.f_code.co_name) for frame, _ in walk_stack(sys._getframe())}
 
 
 def call_if_server(start: Callable[[], None]) -> None:
