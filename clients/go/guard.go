@@ -22,10 +22,12 @@ const (
 // errWentOn is in the rejection of a message whose handler could still write after its transaction had ended.
 var errWentOn = errors.New("the handler ended its transaction, so its later writes may have committed")
 
-// rollbackError matches the errors with which a database rolls a transaction back by itself.
+// These match the errors with which a database rolls a transaction back by itself.
 // A handler that passes one on has written nothing after the rollback.
-var rollbackError = regexp.MustCompile(
-	"must not commit|Deadlock found|Record has changed|Lock wait timeout|disk is full|disk I/O error|interrupted")
+var (
+	mysqlRollbackError  = regexp.MustCompile("Deadlock found|Record has changed|Lock wait timeout")
+	sqliteRollbackError = regexp.MustCompile("disk is full|disk I/O error|interrupted")
+)
 
 // admitGuarded calls the handler of a new message on MySQL and SQLite, which cannot refuse a commit. So a marker replaces
 // the inbox row meanwhile. An early commit stores the marker, and an attempt that finds it refuses the message.
@@ -69,7 +71,7 @@ func (t *transaction[Tx]) admitGuarded(ctx context.Context, db driver.Executor, 
 		isNew, _ := t.record(ctx, t.driver.Executor(tx), marker, d)
 		return isNew
 	}
-	err := rejectIfEnded(callAndRestore, hasLostMarker, advice)
+	err := t.rejectIfEnded(callAndRestore, hasLostMarker, advice)
 	if err != nil {
 		return err
 	}
@@ -107,11 +109,11 @@ func (t *transaction[Tx]) guardCursor(ctx context.Context, tx Tx, work func() er
 		hasMissedCursor := errors.Is(failure, ErrTxEnded) && sqlState(failure) == invalidCursorName
 		return sqlState(err) == invalidCursorName || sqlState(err) == inFailedTransaction && hasMissedCursor
 	}
-	return rejectIfEnded(work, hasLostCursor, "check them, and requeue the message")
+	return t.rejectIfEnded(work, hasLostCursor, "check them, and requeue the message")
 }
 
 // rejectIfEnded turns work's error or panic into a rejection if the transaction has ended, since a retry could repeat writes.
-func rejectIfEnded(work func() error, hasEnded func(failure error) bool, advice string) (err error) {
+func (t *transaction[Tx]) rejectIfEnded(work func() error, hasEnded func(failure error) bool, advice string) (err error) {
 	reject := func(failure error) error { return Reject(fmt.Errorf("%w; %s: %w", errWentOn, advice, failure)) }
 
 	hasReturned := false
@@ -122,7 +124,7 @@ func rejectIfEnded(work func() error, hasEnded func(failure error) bool, advice 
 		}
 		if value := recover(); value != nil {
 			failure := newPanicError(value, stack())
-			if isRollbackError(failure) {
+			if t.isRollbackError(failure) {
 				panic(value)
 			}
 			err = reject(failure)
@@ -131,13 +133,33 @@ func rejectIfEnded(work func() error, hasEnded func(failure error) bool, advice 
 	err = searchable(work())
 	hasReturned = true
 
-	if err == nil || isRollbackError(err) || !hasEnded(err) {
+	if err == nil || t.isRollbackError(err) || !hasEnded(err) {
 		return err
 	}
 	return reject(err)
 }
 
 // isRollbackError also looks at the causes, because an application's error may leave out their text.
-func isRollbackError(err error) bool {
-	return rollbackError.MatchString(fmt.Sprint(err)) || slices.ContainsFunc(causes(err), isRollbackError)
+func (t *transaction[Tx]) isRollbackError(err error) bool {
+	switch t.dialect {
+	case driver.Postgres:
+		// The error of a refused commit is not trusted, because a deferred function may have written after it.
+		return false
+	case driver.SQLite:
+		return isSQLiteRollbackError(err) || slices.ContainsFunc(causes(err), t.isRollbackError)
+	default:
+		return mysqlRollbackError.MatchString(fmt.Sprint(err)) || slices.ContainsFunc(causes(err), t.isRollbackError)
+	}
+}
+
+func isSQLiteRollbackError(err error) bool {
+	// The end of a context interrupts a write, which rolls the transaction back, but the driver returns the context's error.
+	if err == context.DeadlineExceeded || err == context.Canceled {
+		return true
+	}
+
+	// SQLite's words are so common that an application's own error may have them too.
+	// Only the name of the type shows a driver's error, because this package imports no driver.
+	typeName := strings.TrimPrefix(fmt.Sprintf("%T", err), "*")
+	return strings.HasPrefix(typeName, "sqlite") && sqliteRollbackError.MatchString(fmt.Sprint(err))
 }

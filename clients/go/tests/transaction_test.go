@@ -91,6 +91,31 @@ func TestSendsLeaveMySQLsSnapshotToTheHandler(t *testing.T) {
 	}), nil)
 }
 
+func TestAWriteAfterARefusedCommitThatIsPassedOnIsNotRepeated(t *testing.T) {
+	each(t, []string{"stdlib", "pq"}, func(d *database) {
+		a := withSQL(d)
+		err := a.client.Handle(a.ctx, "test", "shop", "m", func(ctx context.Context, tx *sql.Tx) error {
+			defer a.write(tx, "a")
+			return a.exec(ctx, tx, "COMMIT")
+		})
+
+		is(d.T, err, sendoff.ErrRejected)
+		contains(d.T, err, "must not commit")
+	})
+}
+
+func TestAnApplicationsErrorWithSQLitesWordsDoesNotCountAsARollback(t *testing.T) {
+	each(t, []string{"stdlib", "pq", "mysql", "sqlite", "sqlite3"}, func(d *database) {
+		a := withSQL(d)
+		err := a.client.Handle(a.ctx, "test", "shop", "m", func(ctx context.Context, tx *sql.Tx) error {
+			is(d.T, errors.Join(a.exec(ctx, tx, "ROLLBACK"), a.write(tx, "a")), nil)
+			return errors.New("the upload was interrupted by a disk I/O error, or the disk is full")
+		})
+
+		is(d.T, err, sendoff.ErrRejected)
+	})
+}
+
 func TestHandleSweepsAfterItsCommit(t *testing.T) { on(t, serverDrivers, sweeps, sweeps) }
 
 func sweeps[Tx any](a *app[Tx]) {
