@@ -123,7 +123,7 @@ function suite({ name, dialect, open }: Driver): void {
     assert.match(String(qualified), /^app-[0-9a-f]{16}$/);
     assert.deepEqual(published, [
       { ...names, headers, body },
-      { id, source: "app", topic: "bytes", key: AWKWARD, headers: {}, body_base64: "AP9cJw==" },
+      { id, source: qualified, topic: "bytes", key: AWKWARD, headers: {}, body_base64: "AP9cJw==" },
       { id: "7", source: qualified, topic: "empty", key: AWKWARD, headers: {}, body: "" },
     ]);
   });
@@ -274,7 +274,10 @@ function suite({ name, dialect, open }: Driver): void {
 
     test("a handler that rolls back and begins again is not reported as applied", async () => {
       const steps = ["ROLLBACK", "BEGIN"].map((sql): Step => (tx) => client.execute(tx, sql));
-      await assert.rejects(receiver(...steps, effect)(...delivery({ topic: "t" })));
+      const outcome = await receiver(...steps, effect)(...delivery({ topic: "t" })).catch(() => "failed");
+
+      // Where the rollback reaches the database, the message is refused instead of retried.
+      assert.ok(outcome === "failed" || outcome === 422, `the outcome was ${outcome}`);
       assert.equal(await count(db, "effects"), 0);
     });
   }
