@@ -2,6 +2,7 @@
 
 import base64
 import enum
+import re
 import sqlite3
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -28,9 +29,9 @@ def test_the_relay_publishes_what_was_committed(driver, connection, store):
         driver.api.send(connection, "files", key=AWKWARD, body=bytes(range(256)), id=AWKWARD, source="shop")
         assert sent(store.connection) == []
     first, second = store.relay()
+    assert re.fullmatch("app-[0-9a-f]{16}", first.pop("source"))
     assert first == {
         "id": id,
-        "source": "app",
         "topic": "orders.placed",
         "key": AWKWARD,
         "headers": {"content-type": "application/json", "é": AWKWARD},

@@ -180,7 +180,7 @@ async fn a_domain_reaches_the_hubs_stream_through_a_leaf_node() {
     expect(&url, "subjects", Grade::Ok).await;
     expect(&url, "replicas", Grade::Ok).await;
     expect(&leaf.url("SUITE"), "stream", Grade::Failure).await;
-    let found = expect(&leaf.url("SUITE?domain=typo"), "stream", Grade::Warning).await;
+    let found = expect(&leaf.url("SUITE?domain=typo"), "stream", Grade::Failure).await;
     assert!(found.contains("domain typo"), "{found}");
 }
 
