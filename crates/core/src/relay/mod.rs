@@ -57,7 +57,7 @@ pub use load::Load;
 pub use once::{Once, OnceEnd};
 pub use policy::{Hold, Override, Policies, Policy, PolicyChange};
 #[doc(hidden)]
-pub use qualifier::with_plain_source;
+pub use qualifier::{Qualifier, with_plain_source};
 pub use receive::Receiver;
 pub(crate) use report::emit;
 pub use report::{Alert, Progress, Readiness, RelayCounters, Report, ReportHook};

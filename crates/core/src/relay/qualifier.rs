@@ -11,8 +11,8 @@ use super::subscribers::NO_TARGET;
 use crate::error::Result;
 use crate::message::{Headers, Message, StoredMessage};
 use crate::publisher::Publisher;
-use crate::store::Content;
 use crate::store::delivery::DeliveryStore;
+use crate::store::{Content, OutboxStore};
 
 /// The defaults of the clients, the SQL functions and the command.
 const DEFAULT_SOURCES: [&str; 3] = ["app", "sql", "sendoff"];
@@ -21,12 +21,14 @@ const DEFAULT_SOURCES: [&str; 3] = ["app", "sql", "sendoff"];
 /// read from the WAL. The header is not published.
 const PLAIN_SOURCE_HEADER: &str = "sendoff-plain-source";
 
-#[derive(Default)]
-pub(crate) struct Qualifier {
+/// Gives messages the source under which they leave their outbox.
+#[derive(Debug, Default)]
+pub struct Qualifier {
     /// Read when the first message needs it. `None` if the store has no id.
     outbox: OnceLock<Option<Outbox>>,
 }
 
+#[derive(Debug)]
 struct Outbox {
     id: String,
     /// A row up to this seq may have been published already, so it keeps its source.
@@ -34,6 +36,16 @@ struct Outbox {
 }
 
 impl Qualifier {
+    /// Reads the outbox's id.
+    ///
+    /// # Errors
+    /// Database errors.
+    pub async fn of(outbox: &dyn OutboxStore) -> Result<Self> {
+        let qualifier = Self::default();
+        qualifier.load(outbox.member_store()).await?;
+        Ok(qualifier)
+    }
+
     /// Whether [`Self::load`] must succeed before any of these rows is published.
     pub(super) fn must_load<'a>(
         &self,
@@ -65,17 +77,24 @@ impl Qualifier {
         seq: i64,
         message: &Arc<Message>,
     ) -> Arc<Message> {
+        let is_marked = message.headers().get(PLAIN_SOURCE_HEADER).is_some();
+        if is_marked || (has_default_source(message) && is_outside(publisher)) {
+            self.qualified(seq, message)
+        } else {
+            Arc::clone(message)
+        }
+    }
+
+    /// The stored message as a target outside the database gets it.
+    #[must_use]
+    pub fn qualified(&self, seq: i64, message: &Arc<Message>) -> Arc<Message> {
         if message.headers().get(PLAIN_SOURCE_HEADER).is_some() {
             let headers = message.headers().iter().filter(|(name, _)| *name != PLAIN_SOURCE_HEADER);
             return Arc::new(message.with_headers(headers.collect()));
         }
 
         match self.outbox.get() {
-            Some(Some(outbox))
-                if seq > outbox.last_earlier_seq
-                    && has_default_source(message)
-                    && is_outside(publisher) =>
-            {
+            Some(Some(outbox)) if seq > outbox.last_earlier_seq && has_default_source(message) => {
                 let source = format!("{}-{}", message.source(), outbox.id);
                 changed(message, &source, message.headers().clone())
             }

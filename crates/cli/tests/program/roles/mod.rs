@@ -136,6 +136,8 @@ fn run_worker(logins: &Logins) {
     start["subscribers"].as_array_mut().unwrap().push(report);
     let mut application = Application::spawn(logins.command("worker"), &start);
     application.next("ready");
+    // Messages would otherwise also wait for the relay of the earlier steps.
+    logins.run("subscribers remove sendoff.relay");
 
     logins.run("barrier create batch --members-file more");
     logins.run("send --topic orders.placed --key k --id c --header sendoff-batch=batch x");

@@ -158,7 +158,8 @@ impl Case<'_> {
     /// A target also gets a job's topic if one of its messages was sent before its subscriber was deployed.
     fn with_advice_on_sharing(&self, seq: i64, error: &PublishError) -> Option<PublishError> {
         let topic = self.window.get(seq)?.message.as_ref()?.topic();
-        let is_rejected = matches!(error.class(), PublishClass::Failed | PublishClass::Permanent);
+        let is_rejected = error.is_ambiguous()
+            || matches!(error.class(), PublishClass::Failed | PublishClass::Permanent);
         if !is_rejected || !self.parts.subscribers.get()?.shares_by_record(topic) {
             return None;
         }

@@ -115,7 +115,7 @@ pub(in crate::worker) async fn keep_published_topics(
 /// Whether this is the first worker of an outbox from which a relay has published. A relay lists itself
 /// and its topics only once there is a subscriber.
 async fn follows_relay(setup: &Setup, registry: &Subscribers) -> Result<bool> {
-    if !registry.is_empty() {
+    if !registry.is_empty() || registry.has_copies {
         return Ok(false);
     }
 

@@ -14,7 +14,7 @@ use crate::sql::time::micros;
 #[async_trait]
 impl ItemAdmin for PostgresStore {
     async fn list_items(&self, tenant: &str) -> Result<Vec<(String, String)>> {
-        let rows = self.settles.read("reading items", sql::ITEMS_ALL, &[&tenant]).await?;
+        let rows = self.admin.read("reading items", sql::ITEMS_ALL, &[&tenant]).await?;
         let item = |row: &Row| (String::from_utf8_lossy(row.get(0)).into_owned(), row.get(1));
         Ok(rows.iter().map(item).collect())
     }

@@ -15,6 +15,11 @@ abstract class WorkerFixture extends Fixture {
     void prepare() {
         Testing.reset(sendoff);
         jdbc.update("DELETE FROM " + outbox + "_subscriber");
+
+        // Without subscribers, a worker would take the count of published messages for a sign of a relay.
+        jdbc.update("UPDATE " + outbox.replaceFirst("outbox$", "tally") + " SET published = 0");
+        if (isPostgres) jdbc.update("UPDATE " + outbox.replaceFirst("outbox$", "total") + " SET published = 0");
+
         worker = newWorker();
     }
 

@@ -106,8 +106,12 @@ async fn of_outbox(store: &Store, settings: &Settings, limit: u32) -> Result<Upc
     };
     let mut fetched = store.outbox().look(&request).await?.rows;
     fetched.sort_by_key(|row| row.seq);
+
+    let qualifier = sendoff::relay::Qualifier::of(&*store.outbox()).await?;
     let rows = fetched.into_iter().filter_map(|row| match row.content {
-        Content::Message(message) => Some((row.seq.to_string(), Ok(Message::clone(&message)))),
+        Content::Message(message) => {
+            Some((row.seq.to_string(), Ok(Message::clone(&qualifier.qualified(row.seq, &message)))))
+        }
         Content::Undecodable(reason) => Some((row.seq.to_string(), Err(reason))),
         Content::Blocked => None,
     });
