@@ -149,8 +149,12 @@ impl Executor {
             Ok(()) => End::Held,
             // Nothing is wrong with the message, so it stays whole at the broker until its key is free.
             Err(error) if is_refusal(&error) => {
-                let (consumer, id) = (self.name.as_str(), work.message.id());
-                tracing::warn!(consumer, id, %error, "a message cannot be held, so it waits at the broker");
+                tracing::warn!(
+                    consumer = self.name.as_str(),
+                    id = work.message.id(),
+                    %error,
+                    "a message cannot be held, so it waits at the broker"
+                );
                 End::Delayed(error.to_string(), HOLD_AGAIN_AFTER)
             }
             Err(error) => End::StoreFailed(error.to_string()),

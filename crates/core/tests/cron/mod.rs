@@ -128,7 +128,13 @@ fn a_step_longer_than_its_field_is_refused() {
 
 #[test]
 fn a_week_of_the_month_with_a_weekday_is_refused() {
-    for cron in ["0 9 1-7 * MON", "0 9 8-14,22-28 * 2", "0 9 22-31 * FRI", "0 9 1-3 * MON-FRI"] {
+    for cron in [
+        "0 9 1-7 * MON",
+        "0 9 8-14,22-28 * 2",
+        "0 9 22-31 * FRI",
+        "0 9 25-31 * FRI",
+        "0 9 1-3 * MON-FRI",
+    ] {
         let error = Schedule::cron(cron).unwrap_err().to_string();
         assert!(error.contains("whenever either matches"), "{error}");
     }

@@ -80,11 +80,16 @@ pub(in crate::worker) async fn guess_relays(
     registry: &mut Subscribers,
 ) -> Result<()> {
     if relays.iter().any(is_plain) && !registry.is_listed(TargetsOf::Relays) {
-        let guess = Subscribers::listing(TargetsOf::Relays, Listing::Guessed);
-        setup.deliveries.register(&guess, Duration::MAX).await?;
-        registry.topics.extend(guess.topics);
+        registry.topics.extend(register_guess(setup).await?.topics);
     }
     Ok(())
+}
+
+/// Lists a relay that takes all topics, and returns that listing.
+async fn register_guess(setup: &Setup) -> Result<Subscribers> {
+    let guess = Subscribers::listing(TargetsOf::Relays, Listing::Guessed);
+    setup.deliveries.register(&guess, Duration::MAX).await?;
+    Ok(guess)
 }
 
 /// Keeps a new subscriber from taking a target's topics. `registry` must have been read before this worker registered.
@@ -97,8 +102,7 @@ pub(in crate::worker) async fn keep_published_topics(
 
     // That relay may only be down, or run from cron.
     if follows_relay && targets.is_none() {
-        let guess = Subscribers::listing(TargetsOf::Relays, Listing::Guessed);
-        return setup.deliveries.register(&guess, Duration::MAX).await;
+        return register_guess(setup).await.map(drop);
     }
 
     let replaces_relay = follows_relay && matches!(targets, Some(Listing::Unsubscribed));
