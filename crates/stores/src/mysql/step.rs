@@ -26,6 +26,8 @@ use crate::sql::step::{Transact, set_isolation};
 use crate::sql::value::Value;
 
 const HANDLING: &str = "handling a message";
+/// MySQL cannot prepare this statement.
+const SHOW_ERRORS: &str = "SHOW ERRORS";
 
 /// Runs a consumer's handler in transactions of mysql_async. The handler borrows the transaction
 /// and must return the error of any statement that fails with a deadlock.
@@ -64,6 +66,11 @@ trait Pool: Send + Sync + 'static {
         commit: bool,
     ) -> impl Future<Output = Result<(), DriverError<Self>>> + Send;
 
+    /// Whether the server still lists an error, which it forgets at the next statement that uses a table.
+    fn has_fresh_error(
+        transaction: &mut Self::Transaction,
+    ) -> impl Future<Output = Result<bool, DriverError<Self>>> + Send;
+
     fn kind(error: &DriverError<Self>) -> ErrorKind;
 }
 
@@ -81,6 +88,12 @@ impl Pool for mysql_async::Pool {
 
     async fn end(transaction: Self::Transaction, commit: bool) -> mysql_async::Result<()> {
         if commit { transaction.commit().await } else { transaction.rollback().await }
+    }
+
+    async fn has_fresh_error(transaction: &mut Self::Transaction) -> mysql_async::Result<bool> {
+        let errors: Vec<mysql_async::Row> =
+            mysql_async::prelude::Queryable::query(transaction, SHOW_ERRORS).await?;
+        Ok(!errors.is_empty())
     }
 
     fn kind(error: &mysql_async::Error) -> ErrorKind {
@@ -103,6 +116,11 @@ impl Pool for sqlx::MySqlPool {
 
     async fn end(transaction: Self::Transaction, commit: bool) -> sqlx::Result<()> {
         if commit { transaction.commit().await } else { transaction.rollback().await }
+    }
+
+    async fn has_fresh_error(transaction: &mut Self::Transaction) -> sqlx::Result<bool> {
+        let errors = sqlx::Executor::fetch_all(&mut **transaction, SHOW_ERRORS).await?;
+        Ok(!errors.is_empty())
     }
 
     fn kind(error: &sqlx::Error) -> ErrorKind {
@@ -161,11 +179,14 @@ where
                 finished = Err(rolled_back());
             }
         }
-        if let Err(StepError::Handler(failure)) = &finished
-            && may_have_gone_on(Dialect::MySql, failure)
+        if let Err(failure) = &finished
+            && !has_stopped_at::<P>(failure, &mut transaction).await
             && execute(&mut transaction, ADMIT, marker()).await.is_ok_and(|rows| rows > 0)
         {
-            finished = Err(guard.wrote_alone(failure));
+            finished = Err(match failure {
+                StepError::Handler(error) => guard.wrote_alone(error),
+                StepError::Store(error) => guard.wrote_alone(error),
+            });
         }
         finished?;
 
@@ -190,6 +211,18 @@ where
         }
         P::end(transaction, true).await.map(|()| Handled::First).map_err(failed)
     }
+}
+
+/// Whether the handler has passed on the database's error, and has written nothing after it.
+async fn has_stopped_at<P: Pool>(failure: &StepError, transaction: &mut P::Transaction) -> bool {
+    if let StepError::Handler(error) = failure
+        && may_have_gone_on(Dialect::MySql, error)
+    {
+        return false;
+    }
+
+    // This fails if the connection is lost, or if sqlx could not roll back to a savepoint that the deadlock removed.
+    P::has_fresh_error(transaction).await.unwrap_or(true)
 }
 
 /// The kind of a handler's error, if the database is at fault and not the message.

@@ -160,3 +160,57 @@ async fn a_step_applies_a_message_once_and_commits_no_failed_attempt() {
         assert_eq!(application.count("invoices").await, 1);
     }
 }
+
+/// A step whose handler loses a deadlock, runs the statement in a message's body, and passes the deadlock on.
+fn deadlocking_step(application: &Application, driver: Driver) -> Arc<dyn Step> {
+    const DEADLOCK: &str = "ROLLBACK; SIGNAL SQLSTATE '40001' SET MYSQL_ERRNO = 1213";
+    let sql = |message: &Message| String::from_utf8(message.body().to_vec()).unwrap();
+
+    match driver {
+        Driver::MySqlAsync => {
+            steps_by_mysql_async(application.mysql_async.clone(), move |transaction, message| {
+                Box::pin(async move {
+                    let deadlock = transaction.query_drop(DEADLOCK).await;
+                    if !message.body().is_empty() {
+                        transaction.query_drop(sql(message)).await?;
+                    }
+                    Ok::<_, HandlerError>(deadlock?)
+                })
+            })
+        }
+        Driver::Sqlx => steps_by_sqlx(application.sqlx.clone(), move |transaction, message| {
+            Box::pin(async move {
+                let deadlock = sqlx::Executor::execute(&mut **transaction, DEADLOCK).await;
+                if !message.body().is_empty() {
+                    sqlx::Executor::execute(&mut **transaction, sqlx::AssertSqlSafe(sql(message)))
+                        .await?;
+                }
+                deadlock?;
+                Ok(())
+            })
+        }),
+    }
+}
+
+#[tokio::test]
+async fn a_deadlock_that_is_passed_on_is_retried_only_if_no_write_followed_it() {
+    for driver in DRIVERS {
+        let application = Application::new().await;
+        application.execute("CREATE TABLE invoices (n INT)").await;
+        let step = deadlocking_step(&application, driver);
+        let consumer = ConsumerName::new("billing").unwrap();
+        let handle = async |then: &'static str| {
+            let message = Message::builder("shop", "t").id("1").body(then);
+            step.handle(&consumer, &message.build().unwrap()).await
+        };
+
+        let stopped = handle("").await;
+        assert!(matches!(stopped, Err(StepError::Store(_))), "{stopped:?}");
+
+        for _ in 0..2 {
+            let went_on = handle("INSERT INTO invoices VALUES (1)").await;
+            assert!(matches!(went_on, Err(StepError::Handler(error)) if error.is_permanent()));
+        }
+        assert_eq!(application.count("invoices").await, 1);
+    }
+}

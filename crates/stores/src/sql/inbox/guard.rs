@@ -4,6 +4,8 @@
 //! message's inbox record, and the transaction keeps its lock on the record. An early commit
 //! stores the marker, and an attempt that finds it refuses the message.
 
+use std::fmt::Display;
+
 use sendoff_core::Message;
 use sendoff_core::consumer::{DeliveryClaim, HandlerError, StepError};
 use sendoff_core::inbox::{CONSUMER_BYTES_MAX, ConsumerName};
@@ -73,7 +75,7 @@ impl<'a> Guard<'a> {
     }
 
     /// The error of an attempt that [may have gone on](may_have_gone_on), and has lost the marker.
-    pub(crate) fn wrote_alone(&self, failure: &HandlerError) -> StepError {
+    pub(crate) fn wrote_alone(&self, failure: &impl Display) -> StepError {
         StepError::Handler(HandlerError::permanent(format!(
             "the handler ended its transaction, so its later writes may have committed; check them, \
              and requeue the message or delete its inbox row for the consumer {}; it failed with: \
