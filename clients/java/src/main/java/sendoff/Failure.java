@@ -12,7 +12,7 @@ import java.util.stream.Stream;
 final class Failure {
     /** Causes can form a cycle. */
     private static final int CAUSES_MAX = 16;
-    private static final Pattern ROLLBACK_ERROR = Pattern.compile("must not commit|Deadlock found|Record has changed|Lock wait timeout");
+    private static final Pattern ROLLBACK_ERROR = Pattern.compile("Deadlock found|Record has changed|Lock wait timeout");
 
     private Failure() {}
 

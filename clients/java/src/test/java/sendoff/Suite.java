@@ -319,6 +319,15 @@ abstract class Suite extends Fixture {
     }
 
     @Test
+    void aHandlerThatPassesOnARefusedCommitIsRejected() throws Exception {
+        assumeTrue(isPostgres, "only PostgreSQL refuses a commit");
+
+        try (var connection = jdbc.getDataSource().getConnection()) {
+            refused("rejected", () -> Sendoff.on(connection, "shop").handle("billing", unique(), _ -> connection.commit()));
+        }
+    }
+
+    @Test
     void aHandlerThatRollsBackAndTurnsAutoCommitOnIsRejected() throws Exception {
         try (var connection = jdbc.getDataSource().getConnection()) {
             var rejection = refused("rejected", () -> Sendoff.on(connection, "shop").handle("billing", unique(), _ -> {
