@@ -28,6 +28,7 @@ const ERROR_NAMES: [&str; 10] = [
 ];
 /// The words with which a field says that there is no error.
 const NO_ERRORS: [&str; 5] = ["null", "nil", "none", "false", "0"];
+const DENIALS: [&str; 6] = ["0", "no", "none", "not", "nothing", "without"];
 const SUCCESSES: [&str; 12] = [
     "ok",
     "success",
@@ -119,6 +120,7 @@ fn suggests_failure(ascii: &str) -> bool {
         || statuses.any(|status| FAILURES.contains(&status))
         || errors.any(|value| !is_empty(value))
         || starts_with_failure(ascii)
+        || ends_with_failure(ascii)
         || is_xml_rejection(ascii)
 }
 
@@ -140,6 +142,16 @@ fn starts_with_failure(ascii: &str) -> bool {
     let first_word = &text[..text.len() - rest.len()];
 
     FAILURES.contains(&first_word) && !rest.strip_prefix([':', '=']).is_some_and(is_empty)
+}
+
+/// Finds one line of plain text such as `Payment declined`. In `0 failed` or `no error`, the word is denied.
+fn ends_with_failure(ascii: &str) -> bool {
+    let line = ascii.trim();
+    let is_plain = !line.contains(['\n', '{', '<']);
+    let words = Vec::from_iter(words(line));
+
+    is_plain
+        && matches!(words[..], [.., before, last] if FAILURES.contains(&last) && !DENIALS.contains(&before))
 }
 
 /// Checks what follows the first word `status`, whatever the syntax, and every field whose name ends with it.
@@ -287,6 +299,7 @@ mod tests {
             (b"<r><p:error>no</p:error></r>", "failure"),
             (b"id: 7\nerror: no", "failure"),
             (b"DECLINED by the bank", "failure"),
+            (b"Payment declined.\r\n", "failure"),
             (br#"{"status":"declined"}"#, "failure"),
             (br#"{"paymentStatus":"declined"}"#, "failure"),
             (br#"{"paymentStatus":"pending"}"#, "unknown status"),
@@ -336,6 +349,8 @@ mod tests {
             r#"{"errorCode":"0","hasError":false}"#,
             r#"{"state":"CA","errorCode":0,"result":{"failed":0}}"#,
             "thanks, no error was found",
+            "12 processed, 0 failed",
+            "done without error",
         ] {
             assert!(read(text.as_bytes()).unwrap().is_ok(), "{text}");
         }
