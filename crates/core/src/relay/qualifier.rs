@@ -77,24 +77,32 @@ impl Qualifier {
         seq: i64,
         message: &Arc<Message>,
     ) -> Arc<Message> {
-        let is_marked = message.headers().get(PLAIN_SOURCE_HEADER).is_some();
-        if is_marked || (has_default_source(message) && is_outside(publisher)) {
-            self.qualified(seq, message)
-        } else {
-            Arc::clone(message)
-        }
+        self.leaving(seq, message, || is_outside(publisher))
     }
 
     /// The stored message as a target outside the database gets it.
     #[must_use]
     pub fn qualified(&self, seq: i64, message: &Arc<Message>) -> Arc<Message> {
+        self.leaving(seq, message, || true)
+    }
+
+    fn leaving(
+        &self,
+        seq: i64,
+        message: &Arc<Message>,
+        goes_outside: impl FnOnce() -> bool,
+    ) -> Arc<Message> {
         if message.headers().get(PLAIN_SOURCE_HEADER).is_some() {
             let headers = message.headers().iter().filter(|(name, _)| *name != PLAIN_SOURCE_HEADER);
             return Arc::new(message.with_headers(headers.collect()));
         }
 
         match self.outbox.get() {
-            Some(Some(outbox)) if seq > outbox.last_earlier_seq && has_default_source(message) => {
+            Some(Some(outbox))
+                if seq > outbox.last_earlier_seq
+                    && has_default_source(message)
+                    && goes_outside() =>
+            {
                 let source = format!("{}-{}", message.source(), outbox.id);
                 changed(message, &source, message.headers().clone())
             }

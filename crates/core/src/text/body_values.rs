@@ -25,7 +25,7 @@ pub fn without_body_values<'a>(
         // An envelope, such as that of SNS, has its content as a document inside a string.
         let mut inner_documents = Vec::new();
         mark_document(line, body, name, &mut is_value, &mut inner_documents);
-        for document in inner_documents.iter().take(INNER_DOCUMENTS_MAX) {
+        for document in &inner_documents {
             mark_document(line, document.as_bytes(), name, &mut is_value, &mut Vec::new());
         }
     }
@@ -55,7 +55,10 @@ fn mark_document(
         if Some(value) != name {
             mark(line, value.trim_start().lines().next().unwrap_or_default().trim_end(), is_value);
         }
-        if value.len() < text.len() && value.trim_start().starts_with(['{', '[', '<']) {
+
+        let is_document =
+            value.len() < text.len() && value.trim_start().starts_with(['{', '[', '<']);
+        if is_document && inner_documents.len() < INNER_DOCUMENTS_MAX {
             inner_documents.push(value.to_owned());
         }
     });
