@@ -28,6 +28,7 @@ const ERROR_NAMES: [&str; 10] = [
 ];
 /// The words with which a field says that there is no error.
 const NO_ERRORS: [&str; 5] = ["null", "nil", "none", "false", "0"];
+/// The words that deny a failure that follows them, as in `0 failed`.
 const DENIALS: [&str; 6] = ["0", "no", "none", "not", "nothing", "without"];
 const SUCCESSES: [&str; 12] = [
     "ok",
@@ -144,14 +145,16 @@ fn starts_with_failure(ascii: &str) -> bool {
     FAILURES.contains(&first_word) && !rest.strip_prefix([':', '=']).is_some_and(is_empty)
 }
 
-/// Finds one line of plain text such as `Payment declined`. In `0 failed` or `no error`, the word is denied.
+/// Finds one line of plain text such as `Payment declined`.
 fn ends_with_failure(ascii: &str) -> bool {
     let line = ascii.trim();
-    let is_plain = !line.contains(['\n', '{', '<']);
-    let words = Vec::from_iter(words(line));
+    if line.contains(['\n', '{', '<']) {
+        return false;
+    }
 
-    is_plain
-        && matches!(words[..], [.., before, last] if FAILURES.contains(&last) && !DENIALS.contains(&before))
+    let mut from_end = words(line).rev();
+    let (Some(last), Some(before)) = (from_end.next(), from_end.next()) else { return false };
+    FAILURES.contains(&last) && !DENIALS.contains(&before)
 }
 
 /// Checks what follows the first word `status`, whatever the syntax, and every field whose name ends with it.
@@ -169,7 +172,7 @@ fn is_success<'a>(mut status: impl Iterator<Item = &'a str>) -> bool {
     })
 }
 
-fn words(ascii: &str) -> impl Iterator<Item = &str> {
+fn words(ascii: &str) -> impl DoubleEndedIterator<Item = &str> {
     ascii.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty())
 }
 
