@@ -255,8 +255,19 @@ impl Ledger {
             let mut open = abort.before.iter().filter(|entry| !entry.has_ended());
             open.any(|entry| entry.topic != REMOTE || entry.job() == *job)
         };
-        self.aborts_of(&job.id)
-            .find(|abort| !job.is_give_up() && applies(abort) && !is_sent_again(abort))
+
+        // The job's delivery may have ended just before the abort, which then found only another subscriber's.
+        let came_too_late = |abort: &Abort| {
+            let (own, others): (Vec<_>, Vec<_>) =
+                abort.after.iter().partition(|entry| entry.topic == REMOTE && entry.job() == *job);
+            let has_ended_untouched = own.iter().all(|own| own.has_ended() && own.cancelled_at.is_none());
+
+            !own.is_empty() && has_ended_untouched && others.iter().any(|other| other.cancelled_at.is_some())
+        };
+
+        self.aborts_of(&job.id).find(|abort| {
+            !job.is_give_up() && applies(abort) && !came_too_late(abort) && !is_sent_again(abort)
+        })
     }
 
     /// Bodies are too large to keep for the end of the run, so each is compared as it arrives.
