@@ -12,7 +12,6 @@
 //! | apply a received message once | [`Inbox`], [`Consumer`] |
 //! | continue after a set of tasks has finished | [`barrier::Barriers`] |
 //! | commit a handler's reads and writes atomically | [`step`] |
-//! | manage the lifecycle of a source and its handlers | [`reactor`] |
 //! | add a target or a database | [`Publisher`], [`store::OutboxStore`] |
 //! | choose stores and targets by URL | [`backend`] |
 //! | test without servers | [`memory`] |
@@ -34,7 +33,6 @@ pub mod outbox;
 #[doc(hidden)]
 pub mod platform;
 pub mod publisher;
-pub mod reactor;
 pub mod relay;
 pub mod schedule;
 pub mod step;

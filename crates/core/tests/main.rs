@@ -11,7 +11,6 @@ mod intake;
 mod limits;
 mod memory;
 mod precedence;
-mod reactor;
 mod relay;
 mod schedules;
 mod shared_queues;

@@ -260,9 +260,12 @@ impl Ledger {
         let came_too_late = |abort: &Abort| {
             let (own, others): (Vec<_>, Vec<_>) =
                 abort.after.iter().partition(|entry| entry.topic == REMOTE && entry.job() == *job);
-            let has_ended_untouched = own.iter().all(|own| own.has_ended() && own.cancelled_at.is_none());
+            let has_ended_untouched =
+                own.iter().all(|own| own.has_ended() && own.cancelled_at.is_none());
 
-            !own.is_empty() && has_ended_untouched && others.iter().any(|other| other.cancelled_at.is_some())
+            !own.is_empty()
+                && has_ended_untouched
+                && others.iter().any(|other| other.cancelled_at.is_some())
         };
 
         self.aborts_of(&job.id).find(|abort| {

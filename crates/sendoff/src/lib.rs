@@ -50,9 +50,7 @@
 //! | [`Relay`] | By default. It publishes Sendoff's outbox concurrently, in order per key |
 //! | [`relay::Receiver`] | The same, but a closure in your process handles the messages |
 //! | [`Worker`] | To run subscribers in your process, as a job queue does, with their writes applied once |
-//! | [`relay::RowLockRelay`] | To poll an [`external`] table. It locks rows while it publishes them |
-//! | [`relay::BatchRelay`] | To drain such a table when you call it, for example from a scheduled job |
-//! | [`reactor::Reactor`] | To run each message of a `Receiver` or `RowLockRelay` in its own task, with a managed shutdown |
+//! | [`relay::RowLockRelay`] | To poll an [`external`] table, continuously or until it is drained. It locks rows while it publishes them |
 //! | `babelqueue::outbox::OutboxRelay` | To keep code that uses BabelQueue's outbox and transport interfaces |
 //!
 //! # Guarantees
@@ -90,8 +88,7 @@ pub use sendoff_core::{
     Relay, Result, Wake, Worker,
 };
 pub use sendoff_core::{
-    barrier, consumer, error, inbox, memory, message, outbox, reactor, relay, schedule, time,
-    worker,
+    barrier, consumer, error, inbox, memory, message, outbox, relay, schedule, time, worker,
 };
 
 /// Re-exports modules that need a feature, and names the feature in their summaries.

@@ -6,11 +6,10 @@ use std::time::Duration;
 use sendoff_core::Result;
 use sendoff_core::memory::{Act, On};
 use sendoff_core::publisher::PublishError;
-use sendoff_core::relay::{BatchRelay, BatchSettings, Relay, RowLockRelay};
+use sendoff_core::relay::{Relay, RowLockRelay};
 use sendoff_core::store::Place;
 
 use super::harness::{Harness, Kind, Running, SOON, Settings, kinds};
-use crate::capability::{Capability, has};
 use crate::outbox::OutboxSubject;
 use crate::store::fixture::message;
 
@@ -100,32 +99,26 @@ pub async fn a_drain_bounds_claims_only<S: OutboxSubject>() -> Result<()> {
 pub async fn a_short_lived_relay_sweeps_too<S: OutboxSubject>() -> Result<()> {
     let harness = Harness::<S>::new().await?;
     let target = Arc::new(harness.target.clone());
-    let claiming = ["row locks", "batches"].into_iter().filter(|_| has(Capability::RowLocks));
-    for kind in std::iter::once("lanes").chain(claiming) {
+    for kind in kinds() {
         let store = harness.fixture.subject.open().await?;
         let never = std::future::pending();
         let admin = harness.fixture.store.admin();
         harness.send(&["1"]).await?;
         harness.fixture.subject.age_pairs(Duration::from_hours(7 * 24 + 25)).await?;
         match kind {
-            "lanes" => {
+            Kind::Lanes => {
                 let relay = Relay::builder(store.outbox(), target.clone()).build()?;
                 relay.run_once(admin, never).await?;
             }
-            "row locks" => {
+            Kind::RowLocks => {
                 let relay = RowLockRelay::builder(store.row_locks()?, target.clone()).build()?;
                 relay.run_once(admin, never).await?;
-            }
-            _ => {
-                let relay =
-                    BatchRelay::new(store.row_locks()?, target.clone(), BatchSettings::default())?;
-                relay.drain(0).await?;
             }
         }
         assert_eq!(
             harness.fixture.place("1").await?,
             None,
-            "{kind}: its source and id are free again"
+            "{kind:?}: its source and id are free again"
         );
     }
     Ok(())

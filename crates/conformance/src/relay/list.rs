@@ -4,18 +4,16 @@ use crate::cases::check;
 
 /// The number of cases in the suite. A case that is written but not listed fails every store's
 /// run.
-pub const CASES: usize = 38;
+pub const CASES: usize = 29;
 
 /// The source files, used to count the cases written.
-const SOURCES: [&str; 8] = [
+const SOURCES: [&str; 6] = [
     include_str!("action.rs"),
     include_str!("time.rs"),
     include_str!("drain.rs"),
     include_str!("gate.rs"),
     include_str!("report.rs"),
     include_str!("modes.rs"),
-    include_str!("batch.rs"),
-    include_str!("reactor.rs"),
 ];
 
 /// Checks a generated list of cases against the committed count and the source files.
@@ -75,20 +73,6 @@ macro_rules! relay_suite {
                 a_busy_root_does_not_starve_another
                 what_falls_due_does_not_wait_for_the_backlog_of_other_lanes
             }
-            batch {
-                #[needs(RowLocks)]
-                a_flush_publishes_one_batch_oldest_first_and_reports_it
-                #[needs(RowLocks)]
-                a_row_that_fails_is_marked_and_stops_nothing_behind_it
-                #[needs(RowLocks)]
-                batches_that_publish_nothing_do_not_stand_in_the_way
-                #[needs(RowLocks)]
-                a_drain_flushes_until_a_pass_publishes_nothing
-                #[needs(RowLocks)]
-                the_wait_after_a_failure_grows_in_steps_up_to_its_bound
-                #[needs(RowLocks)]
-                a_row_is_parked_after_so_many_attempts_when_asked_and_not_before
-            }
             action {
                 #[needs(Actions)]
                 a_message_that_keeps_failing_is_removed_and_its_key_continues
@@ -96,11 +80,6 @@ macro_rules! relay_suite {
                 a_message_that_is_being_published_is_reported_as_in_flight
                 #[needs(Actions)]
                 a_retry_ends_the_wait_and_a_rejection_counts_as_an_attempt
-            }
-            reactor {
-                a_reactors_shutdown_settles_what_is_in_flight_and_ends_without_an_error
-                a_handler_that_is_cancelled_after_the_grace_leaves_its_row_for_the_next_relay
-                a_drain_under_a_reactor_ends_before_its_shutdown_does
             }
         }
     };

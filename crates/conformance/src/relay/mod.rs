@@ -11,13 +11,11 @@
 )]
 
 pub mod action;
-pub mod batch;
 pub mod drain;
 pub mod gate;
 mod harness;
 mod list;
 pub mod modes;
-pub mod reactor;
 pub mod report;
 pub mod time;
 

@@ -287,10 +287,6 @@ impl HandlerError {
         is_permanent(self.cause())
     }
 
-    pub(crate) fn into_cause(self) -> Box<dyn StdError + Send + Sync> {
-        self.0
-    }
-
     /// The error itself.
     #[must_use]
     pub fn cause(&self) -> &(dyn StdError + Send + Sync + 'static) {

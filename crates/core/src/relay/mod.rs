@@ -3,8 +3,8 @@
 //! - [`Relay`], the default, leases lanes (hash partitions of the keys), fetches rows without locks
 //!   and publishes many at once, one per key. No transaction is open while it waits for a broker.
 //!   It is implemented in `lanes`.
-//! - [`RowLockRelay`] and [`BatchRelay`] claim a batch, publish it in order and mark it. They also
-//!   work on external tables. Both run the cycle in `claims`.
+//! - [`RowLockRelay`] claims a batch, publishes it in order and marks it. It also works on external
+//!   tables, and is implemented in `claims`.
 //!
 //! Observe a relay through [`Report`], [`Readiness`], [`Progress`] and [`Timings`].
 //! `ARCHITECTURE.md` describes the protocol.
@@ -49,7 +49,6 @@ pub use crate::backoff::Backoff;
 pub use alerts::{AlertSettings, COUNT_BOUND_MAX};
 #[doc(hidden)]
 pub use bounds::set_bounds_ceiling;
-pub use claims::batch::{BatchRelay, BatchSettings, DRAIN_PASSES_MAX, Flushed};
 pub use claims::row_locks::{RowLockBuilder, RowLockRelay, RowLockSettings};
 pub use gate::{Gate, GateExclusive, GateHold, RelayGate};
 pub(crate) use lanes::RootReads;

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 
@@ -89,16 +88,6 @@ impl Receiver {
         self.parts.progress.clone()
     }
 
-    pub(crate) fn publish_timeout(&self) -> Duration {
-        self.parts.settings.publish_timeout
-    }
-
-    /// Leaves cancelling handlers to the reactor.
-    pub(crate) fn cancelled_by_its_reactor(mut self) -> Self {
-        self.parts.settings.cancel_after = NEVER;
-        self
-    }
-
     /// Calls `handler` for each message until `stop` completes, then shuts down like
     /// [`Relay::run`]. `Ok` confirms the message. A handler that times out is dropped.
     pub async fn receive<H, F>(
@@ -114,9 +103,6 @@ impl Receiver {
         lanes::run(self.parts, Box::pin(stop)).await
     }
 }
-
-/// A cancellation deadline that is never reached in practice.
-pub(super) const NEVER: Duration = Duration::from_secs(365 * 86_400);
 
 /// Wraps a closure as a publisher.
 pub(super) fn handled_by<H, F>(handler: H) -> Arc<dyn Publisher>

@@ -1,7 +1,7 @@
 //! The store interface for relays that claim rows in batches.
 //!
-//! `RowLockRelay` and `BatchRelay` use it. A store with row locks keeps a transaction open during a
-//! claim; others hold a lease. An external table needs only three statements.
+//! `RowLockRelay` uses it. A store with row locks keeps a transaction open during a claim;
+//! others hold a lease. An external table needs only three statements.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use fastrand::Rng;
 use sendoff_core::memory::{Act, MemoryPublisher, On};
 use sendoff_core::publisher::PublishClass;
-use sendoff_core::relay::{BatchRelay, BatchSettings, RelaySettings, Routes};
+use sendoff_core::relay::{RelaySettings, Routes};
 use sendoff_core::store::OutboxAdmin;
 use sendoff_core::{Message, PublishError, Publisher};
 use tokio::time::{sleep, timeout};
@@ -172,23 +172,6 @@ async fn bad_messages_use_up_their_attempts_while_others_are_accepted() {
         let stats = fixture.store.stats().await.expect("stats");
         assert_eq!((stats.quarantined, stats.published), (10, 300), "{fault}");
         relay.kill().await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn repeated_drains_get_past_batches_of_bad_messages() {
-    for fault in FAULTS {
-        let fixture = Fixture::new();
-        let topic = |n| if n < 7 { fault } else { "good" };
-        fixture.send(&(0..12).map(|n| message(n, topic(n), n)).collect::<Vec<_>>()).await;
-        let target = Arc::new(ByTopic(fixture.target.clone()));
-        let settings = BatchSettings { batch: 2, ..BatchSettings::default() };
-        let relay =
-            BatchRelay::new(Arc::new(fixture.store.another()), target, settings).expect("valid");
-        for _ in 0..10 {
-            relay.drain(0).await.expect("the store works");
-        }
-        assert_eq!(fixture.target.ids().len(), 5, "{fault}");
     }
 }
 

@@ -1,13 +1,13 @@
-//! Row-lock and batch relays when a claim or the target fails.
+//! Row-lock relays when a claim or the target fails.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use sendoff_core::memory::{Act, MemoryStore, On};
-use sendoff_core::relay::{BatchRelay, BatchSettings, Report, RowLockRelay, RowLockSettings};
+use sendoff_core::relay::{Report, RowLockRelay, RowLockSettings};
 use sendoff_core::store::{ClaimRequest, ClaimStore, Claimed};
-use sendoff_core::{ErrorKind, PublishError, Result};
+use sendoff_core::{PublishError, Result};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -42,12 +42,6 @@ async fn nothing_is_published_that_could_not_be_marked_since_its_claim_took_too_
     fixture.send(&[message(1, None)]).await;
     let slow =
         Arc::new(Slow { store: fixture.store.another(), is_repaired: AtomicBool::new(false) });
-    let settings = BatchSettings { publish_timeout: TIMEOUT, ..BatchSettings::default() };
-    let batch = BatchRelay::new(slow.clone(), Arc::new(fixture.target.clone()), settings)
-        .expect("the settings are in range");
-    let error = batch.flush().await.expect_err("it took too long");
-    assert_eq!(error.kind(), ErrorKind::Timeout);
-    assert!(error.to_string().contains("nothing was published"), "{error}");
 
     let errors = Arc::new(Mutex::new(Vec::new()));
     let recorded = Arc::clone(&errors);
@@ -68,6 +62,8 @@ async fn nothing_is_published_that_could_not_be_marked_since_its_claim_took_too_
     let (stop, stopped) = oneshot::channel::<()>();
     let running = tokio::spawn(relay.run(async move { drop(stopped.await) }));
     until("it is reported", async || !errors.lock().expect("nobody panicked").is_empty()).await;
+    let error = errors.lock().expect("nobody panicked")[0].clone();
+    assert!(error.contains("nothing was published"), "{error}");
     assert!(fixture.target.ids().is_empty(), "it would leave again and again");
     slow.is_repaired.store(true, Ordering::Relaxed);
     until("it has left", async || fixture.target.ids() == ["1"]).await;

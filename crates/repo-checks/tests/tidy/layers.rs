@@ -61,7 +61,6 @@ const CORE_RANKS: &[(&str, u8)] = &[
     ("relay", 4),
     ("memory", 4),
     ("consumer", 5),
-    ("reactor", 6),
     ("backend", 6),
     ("worker", 7),
 ];

@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use sendoff::memory::{Act, MemoryPublisher, On};
 use sendoff::publisher::PublishError;
-use sendoff::relay::{BatchRelay, BatchSettings, RelayGate, RowLockSettings};
+use sendoff::relay::{RelayGate, RowLockSettings};
 
 use crate::tables::fixture::{Database, until};
 use crate::tables::running::{run, run_with, settings};
 
 on_both!(
     quarantines_after_max_attempts_without_an_attempts_column,
-    batches_count_attempts_without_an_attempts_column,
     a_creation_time_column_gives_the_backlog_age,
 );
 
@@ -33,24 +32,6 @@ async fn quarantines_after_max_attempts_without_an_attempts_column(db: Database)
     until("it is quarantined again", || async { relay.reports("quarantined").len() == 2 }).await;
     assert_eq!(relay.reports("failed").len(), 4);
     relay.stop().await;
-}
-
-async fn batches_count_attempts_without_an_attempts_column(db: Database) {
-    let table = db.messaging().await;
-    db.emit(&table, &["1", "2"]).await;
-    let target = MemoryPublisher::new();
-    target.always(On::Id("1".to_owned()), Act::Refuse(PublishError::failed("not now")));
-    let settings = BatchSettings {
-        attempts_max: Some(2),
-        backoff_step: Duration::ZERO,
-        ..BatchSettings::default()
-    };
-    let relay = BatchRelay::new(table.claims(), Arc::new(target.clone()), settings).unwrap();
-    let first = relay.flush().await.unwrap();
-    assert_eq!((first.published, first.failed, first.quarantined), (1, 1, 0));
-    let second = relay.flush().await.unwrap();
-    assert_eq!((second.published, second.failed, second.quarantined), (0, 1, 1));
-    assert_eq!(table.counts().await, (0, 1));
 }
 
 async fn a_creation_time_column_gives_the_backlog_age(db: Database) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sendoff::memory::MemoryPublisher;
-use sendoff::relay::{BatchRelay, BatchSettings, RowLockRelay, RowLockSettings};
+use sendoff::relay::{RowLockRelay, RowLockSettings};
 use sendoff::store::MessageRows;
 use sendoff::{Engine, ErrorKind};
 
@@ -13,7 +13,6 @@ use crate::tables::running::{run, settings};
 on_both!(
     each_undefined_statement_and_wrong_parameter_is_named,
     an_engine_runs_on_the_users_own_table,
-    a_batch_is_flushed_on_demand,
     a_result_of_the_wrong_shape_fails_the_first_claim_and_says_so,
     verify_says_what_is_wrong_with_every_statement,
     an_engine_that_cannot_count_says_so,
@@ -92,17 +91,6 @@ async fn an_engine_runs_on_the_users_own_table(db: Database) {
     db.emit_together(&table, &[crate::tables::fixture::event("e-1")]).await.unwrap();
     let origin = db.read("SELECT origin FROM letters WHERE about = 'e-1'").await;
     assert!(origin.starts_with("/shop{") && origin.contains("ce-specversion"), "{origin}");
-}
-
-async fn a_batch_is_flushed_on_demand(db: Database) {
-    with_letters(&db, 5).await;
-    let table = db.engine(&engine(&db), rows()).unwrap();
-    let target = MemoryPublisher::new();
-    let settings = BatchSettings { batch: 2, ..BatchSettings::default() };
-    let relay = BatchRelay::new(table.claims(), Arc::new(target.clone()), settings).unwrap();
-    assert_eq!(relay.flush().await.unwrap().published, 2);
-    assert_eq!(relay.drain(0).await.unwrap().published, 3);
-    assert_eq!(target.ids(), ["1", "2", "3", "4", "5"]);
 }
 
 async fn a_result_of_the_wrong_shape_fails_the_first_claim_and_says_so(db: Database) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::pipeline::{Pacing, Pipeline, lock};
-use super::publish::{Delivered, Delivery, End, Mode};
+use super::publish::{Delivered, Delivery, End};
 use super::stop::Stop;
 use super::turns::{Round, Turns};
 use crate::error::{Error, ErrorKind, Result};
@@ -38,13 +38,11 @@ pub(super) struct Cycle {
 /// A batch whose marks were written.
 #[derive(Default)]
 pub(super) struct Summary {
-    pub(super) attempted: u64,
     pub(super) confirmed: u64,
     /// Confirmed rows that the store marked as published.
     pub(super) settled: u64,
     pub(super) quarantined: u64,
     pub(super) retries: Vec<Retry>,
-    pub(super) last_seq: Option<i64>,
     /// The next claim may publish rows that this one did not reach.
     pub(super) reaches_further: bool,
     /// Why the store rejected some of the marks.
@@ -64,15 +62,8 @@ pub(super) enum Aborted {
     /// Claiming took too long, so nothing was published.
     SlowClaim(Error),
     /// A publisher blocked until the claim had expired. Already reported as a failed publish.
-    Expired(Error),
+    Expired,
     MarkFailed(Error),
-}
-
-impl Aborted {
-    pub(super) fn into_error(self) -> Error {
-        let (Self::SlowClaim(error) | Self::Expired(error) | Self::MarkFailed(error)) = self;
-        error
-    }
 }
 
 impl Cycle {
@@ -102,18 +93,16 @@ impl Cycle {
                 return Ok(None);
             };
             if excluded.is_everything() {
-                return self.release(claimed).await.map(|()| None);
+                release(claimed).await;
+                return Ok(None);
             }
 
-            if self.delivery.hold != Hold::None
-                && let Some(seq) =
-                    claimed.passed_row(request.after, excluded.is_total_order).await?
-            {
-                self.release(claimed).await?;
+            if let Some(seq) = claimed.passed_row(request.after, excluded.is_total_order).await? {
+                release(claimed).await;
                 request.after = seq.min(request.after) - 1;
             } else if qualifier.must_load(routes, claimed.rows().iter().map(|row| &row.content)) {
                 // The claim may have the only connection that is free.
-                self.release(claimed).await?;
+                release(claimed).await;
                 Box::pin(qualifier.load(store.member_store())).await?;
             } else {
                 return Ok(Some(claimed));
@@ -131,7 +120,7 @@ impl Cycle {
     ) -> Result<Summary, Aborted> {
         let (took, timeout) = (started.elapsed(), self.delivery.timeout);
         if took > timeout {
-            self.release(claimed).await.map_err(Aborted::SlowClaim)?;
+            release(claimed).await;
             return Err(Aborted::SlowClaim(self.slow_claim(took)));
         }
         self.progress.read(claimed.rows().len() as u64);
@@ -139,15 +128,15 @@ impl Cycle {
             Pipeline::new(&self.delivery, &self.pacing, &self.progress, &self.timings, started);
         let delivered = pipeline.publish(claimed.rows(), stop).await;
         let expires = started + timeout * 2;
-        if self.delivery.mode == Mode::RowLocks && Instant::now() >= expires {
+        if Instant::now() >= expires {
             let last = delivered.last().map(|one| one.seq);
             let report = claimed.rows().iter().find(|row| Some(row.seq) == last).and_then(overran);
-            self.release(claimed).await.map_err(Aborted::Expired)?;
+            release(claimed).await;
             self.progress.unknown(1);
             if let Some(report) = report {
                 self.report(&report);
             }
-            return Err(Aborted::Expired(self.expired()));
+            return Err(Aborted::Expired);
         }
         let reaches_further = lock(&self.pacing).turns.as_mut().is_some_and(|turns| {
             let rows = claimed.rows();
@@ -180,15 +169,13 @@ impl Cycle {
         self.progress.settlements(1);
         self.progress.set_duplicates(self.delivery.routes.duplicates());
         self.progress.settled(marked.published);
-        if self.delivery.mode == Mode::RowLocks && !marked.fenced.is_empty() {
+        if !marked.fenced.is_empty() {
             self.progress.fenced(marked.fenced.len() as u64);
             self.report(&Report::Fenced { seqs: marked.fenced.clone() });
         }
         let mut summary = Summary { settled: marked.published, ..Summary::default() };
         for one in delivered {
             self.delivery.count_attempt(&one);
-            summary.attempted += 1;
-            summary.last_seq = Some(one.seq);
             let (is_marked, target) = (!marked.leaves(one.seq), one.target);
             match &one.end {
                 End::Published => {
@@ -236,17 +223,6 @@ impl Cycle {
         self.progress.targets_are_down(down.len() as u64);
     }
 
-    /// Releases a claim unmarked. Only a batch relay has a caller to return a failure to.
-    async fn release(&self, claimed: Box<dyn Claimed + '_>) -> Result<()> {
-        match claimed.give_back().await {
-            Err(error) if self.delivery.mode == Mode::RowLocks => {
-                tracing::debug!(%error, "failed to release the claim; it will expire");
-                Ok(())
-            }
-            result => result,
-        }
-    }
-
     /// Deregisters the relay. A store without row locks would otherwise exclude other relays until
     /// the last claim expired.
     pub(super) async fn leave(&self) {
@@ -275,6 +251,13 @@ impl Cycle {
             .subject(self.delivery.store.address())
             .detail("the claim expired after twice the publish timeout")
             .advice("the messages will be published again with the same ids")
+    }
+}
+
+/// Releases a claim unmarked.
+async fn release(claimed: Box<dyn Claimed + '_>) {
+    if let Err(error) = claimed.give_back().await {
+        tracing::debug!(%error, "failed to release the claim; it will expire");
     }
 }
 

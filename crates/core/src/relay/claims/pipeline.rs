@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::capacity::Capacity;
-use super::publish::{Delivered, Delivery, End, Mode};
+use super::publish::{Delivered, Delivery, End};
 use super::retry::concerns_target;
 use super::sequences::sequences;
 use super::stop::Stop;
@@ -27,7 +27,7 @@ use crate::relay::run::{RUN_MIN, RunLength, is_unanswered, publish_run, run_len}
 use crate::relay::timings::Timings;
 use crate::store::{ActionRequest, Age, ClaimedRow};
 
-/// How long a row-lock claim keeps starting publishes, whatever the timeout. This bounds shutdown,
+/// How long a claim keeps starting publishes, whatever the timeout. This bounds shutdown,
 /// which waits for the claim.
 const STARTS_FOR_MAX: Duration = Duration::from_millis(2_500);
 
@@ -270,8 +270,7 @@ impl<'a> Pipeline<'a> {
     ) -> Option<Duration> {
         let (used, timeout) = (now - self.started, self.delivery.timeout);
         let (mut state, pacing) = (lock(&self.state), lock(self.pacing));
-        let is_long =
-            self.delivery.mode == Mode::RowLocks && now - self.claimed_at > STARTS_FOR_MAX;
+        let is_long = now - self.claimed_at > STARTS_FOR_MAX;
         if (state.has_begun && (used > timeout / 2 || is_long))
             || target.is_some_and(|target| state.down.contains(&target))
             || pacing.turns.as_ref().is_some_and(|turns| turns.withholds(&messages[0], target))
@@ -330,6 +329,6 @@ impl<'a> Pipeline<'a> {
         }
         let is_quarantined = matches!(end, End::Quarantined { .. }) && store.can_quarantine();
         state.delivered.push(self.delivery.delivered(row, end));
-        is_quarantined || *hold == Hold::None
+        is_quarantined
     }
 }

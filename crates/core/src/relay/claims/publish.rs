@@ -25,16 +25,8 @@ use crate::store::{
     clean_error,
 };
 
-/// The rules in which the two claim relays differ.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mode {
-    RowLocks,
-    Batch,
-}
-
 /// Publishes claimed rows.
 pub(super) struct Delivery {
-    pub(super) mode: Mode,
     pub(super) store: Arc<dyn ClaimStore>,
     pub(super) routes: Routes,
     /// What a failed message holds back.
@@ -217,7 +209,7 @@ impl Delivery {
     fn counts(&self, message: &Message, error: &PublishError) -> bool {
         // Only isolating the message would show that it is the cause, and no claim does that.
         if is_unanswered(error) {
-            return self.mode == Mode::Batch;
+            return false;
         }
         let (now, target) = (Instant::now(), self.routes.place_of(message.topic()));
         let failure = suspects::Failure { error, started_at: now, alone: false, is_up: false };

@@ -19,10 +19,6 @@ impl<'a> Stop<'a> {
         Self { asking: Box::pin(stop), at: None, cancel_after, drain_until: None }
     }
 
-    pub(super) fn never() -> Self {
-        Self::new(std::future::pending(), Duration::ZERO)
-    }
-
     /// Whether the signal has been observed.
     pub(super) fn is_asked(&self) -> bool {
         self.at.is_some()

@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use crate::ErrorKind;
 use crate::memory::{MemoryPublisher, MemoryStore};
-use crate::relay::{
-    BatchRelay, BatchSettings, Relay, RelaySettings, RowLockRelay, RowLockSettings,
-};
+use crate::relay::{Relay, RelaySettings, RowLockRelay, RowLockSettings};
 
 const ZERO: Duration = Duration::ZERO;
 
@@ -28,11 +26,6 @@ fn row_locks(settings: RowLockSettings) -> String {
     error.expect_err("it is out of range").to_string()
 }
 
-fn batch(settings: BatchSettings) -> String {
-    let (store, target) = (Arc::new(MemoryStore::new()), Arc::new(MemoryPublisher::new()));
-    BatchRelay::new(store, target, settings).expect_err("it is out of range").to_string()
-}
-
 #[test]
 fn the_poll_and_the_publish_timeout_have_to_be_positive() {
     let all = RelaySettings::default;
@@ -42,8 +35,6 @@ fn the_poll_and_the_publish_timeout_have_to_be_positive() {
     assert!(row_locks(RowLockSettings { poll: ZERO, ..all() }).contains("poll"));
     let hung = RowLockSettings { publish_timeout: ZERO, ..all() };
     assert!(row_locks(hung).contains("publish timeout"));
-    let hung = BatchSettings { publish_timeout: ZERO, ..BatchSettings::default() };
-    assert!(batch(hung).contains("publish timeout"));
 }
 
 #[test]
@@ -67,6 +58,4 @@ fn a_batch_has_a_row_a_byte_and_an_attempt_at_least() {
     assert!(row_locks(RowLockSettings { batch: 10_001, ..all() }).contains("batch"));
     assert!(row_locks(RowLockSettings { batch_bytes: 0, ..all() }).contains("byte"));
     assert!(row_locks(RowLockSettings { attempts_max: Some(0), ..all() }).contains("attempts"));
-    let waits = BatchSettings { backoff_max: Duration::from_secs(3_601), ..Default::default() };
-    assert!(batch(waits).contains("maximum backoff"));
 }

@@ -29,7 +29,7 @@ use crate::external::table::{Table, VERIFYING};
 
 /// An outbox in a MySQL or MariaDB table that another program defines.
 ///
-/// It is a [`sendoff_core::store::ClaimStore`] for `RowLockRelay` and `BatchRelay`, and needs none
+/// It is a [`sendoff_core::store::ClaimStore`] for `RowLockRelay`, and needs none
 /// of Sendoff's tables. Statements run at READ COMMITTED, in strict mode and in the time zone
 /// that the layout or the URL names, or else the server's.
 pub struct MySqlEngine {

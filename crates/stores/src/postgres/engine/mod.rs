@@ -42,8 +42,8 @@ use shape::Shape;
 
 /// An outbox in an external PostgreSQL table.
 ///
-/// It is a [`sendoff_core::store::ClaimStore`]: `RowLockRelay` relays it continuously and
-/// `BatchRelay` on demand. It needs none of Sendoff's tables.
+/// It is a [`sendoff_core::store::ClaimStore`] for `RowLockRelay`, and needs none of Sendoff's
+/// tables.
 ///
 /// ```no_run
 /// use std::sync::Arc;

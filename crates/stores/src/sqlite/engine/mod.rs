@@ -37,8 +37,8 @@ use lease::LeaseFile;
 
 /// An outbox on an external table in a SQLite file.
 ///
-/// It is a [`sendoff_core::store::ClaimStore`]: `RowLockRelay` relays it continuously and
-/// `BatchRelay` on demand. It needs none of Sendoff's tables.
+/// It is a [`sendoff_core::store::ClaimStore`] for `RowLockRelay`, and needs none of Sendoff's
+/// tables.
 ///
 /// It differs from the PostgreSQL engine, where a claim is a transaction that locks its rows:
 ///

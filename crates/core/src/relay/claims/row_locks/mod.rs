@@ -13,14 +13,13 @@ use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 pub use settings::RowLockSettings;
 
 use super::attempts::Attempts;
 use super::cycle::Cycle;
 use super::pipeline::Pacing;
-use super::publish::{Delivery, Mode};
+use super::publish::Delivery;
 use super::refuse;
 use crate::error::Result;
 use crate::message::Message;
@@ -30,7 +29,7 @@ use crate::relay::gate::Gate;
 use crate::relay::members::warn_unresolved;
 use crate::relay::once::{self, Once, OnceEnd};
 use crate::relay::policy::{Hold, PolicyChange, timeout_for};
-use crate::relay::receive::{NEVER, NoHandler, handled_by};
+use crate::relay::receive::{NoHandler, handled_by};
 use crate::relay::report::{Progress, Readiness, RelayCounters, Report, ReportHook};
 use crate::relay::route::{Routes, TARGET_DEFAULT};
 use crate::relay::stall::StallDetector;
@@ -151,16 +150,6 @@ impl RowLockRelay {
         self.parts.timings.clone()
     }
 
-    pub(crate) fn publish_timeout(&self) -> Duration {
-        self.parts.settings.publish_timeout
-    }
-
-    /// Leaves cancelling handlers to the reactor.
-    pub(crate) fn cancelled_by_its_reactor(mut self) -> Self {
-        self.parts.settings.cancel_after = NEVER;
-        self
-    }
-
     /// Runs until `stop` completes, then settles the current batch. With
     /// [`RowLockSettings::drain`], one last pass follows.
     ///
@@ -243,7 +232,6 @@ impl Parts {
 
     fn cycle(&self) -> Cycle {
         let delivery = Delivery {
-            mode: Mode::RowLocks,
             store: Arc::clone(&self.store),
             routes: self.routes.clone(),
             hold: self.hold,

@@ -197,7 +197,7 @@ impl Scheduler<'_> {
                 self.on_marked(batch, stop)
             }
             Err(Aborted::SlowClaim(error)) => Break(self.claim_failed(error, started, stop)),
-            Err(Aborted::Expired(_)) => Break(PassEnd::Failed(None)),
+            Err(Aborted::Expired) => Break(PassEnd::Failed(None)),
             Err(Aborted::MarkFailed(error)) => Break(self.mark_failed(error, stop)),
         }
     }

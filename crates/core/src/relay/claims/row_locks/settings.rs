@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use crate::error::Result;
 use crate::relay::alerts::AlertSettings;
-use crate::relay::claims::{check_batch, refuse};
+use crate::relay::claims::refuse;
 use crate::relay::settings::check_stop;
+
+const BATCH_MAX: usize = 10_000;
 
 /// Settings of a [`super::RowLockRelay`]. Start from the default and change what you need.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,7 +65,17 @@ impl RowLockSettings {
             return refuse("the poll interval must be between 1 ms and a day");
         }
         self.alerts.check()?;
-        check_batch(self.batch, self.batch_bytes, self.publish_timeout, self.attempts_max)?;
+
+        if self.batch == 0 || self.batch > BATCH_MAX || self.batch_bytes == 0 {
+            return refuse("a batch must have between 1 and 10000 rows, and at least 1 byte");
+        }
+        if !(Duration::from_millis(1)..=Duration::from_hours(1)).contains(&self.publish_timeout) {
+            return refuse("the publish timeout must be between 1 ms and an hour");
+        }
+        if self.attempts_max == Some(0) {
+            return refuse("the limit on attempts must be at least 1");
+        }
+
         check_stop(self.drain, self.cancel_after)
     }
 }
