@@ -107,7 +107,7 @@ func (s *store) traceAttempt(ctx context.Context, messages []*claimed) func(erro
 func (s *store) attemptSpan(m *claimed) Span {
 	operation, attributes := "process", []slog.Attr{
 		slog.String("messaging.destination.subscription.name", m.Subscriber), slog.String("messaging.message.id", m.ID),
-		slog.Int("messaging.sendoff.attempt", m.Attempt), slog.Int("sendoff.attempt", m.Attempt)}
+		slog.Int("messaging.sendoff.attempt", m.Attempt)}
 	if m.GiveUp != nil {
 		operation, attributes = "give_up", append(attributes, slog.String("messaging.sendoff.give_up.reason", m.GiveUp.Reason))
 	}

@@ -47,4 +47,4 @@ def test_a_batch_of_calls(shop, spans):
     assert [(one.member, one.status, one.result) for one in results] == [("bad", "failed", None), ("good", "ok", 7)]
     assert (given_up, shop.store.effects()) == ([("bad", "attempts", "OSError: no route", 2)], [1])
     assert calls.count(("good", 1, False)) == 2 and ("bad", 2, True) in calls
-    assert {span.attributes["sendoff.attempt"] for span in spans() if span.name == "process mails"} == {1, 2}
+    assert {span.attributes["messaging.sendoff.attempt"] for span in spans() if span.name == "process mails"} == {1, 2}

@@ -116,7 +116,6 @@ export function startAttemptSpan(message: Delivery, { subscriber, attempt, reaso
     "messaging.message.id": message.id,
     "messaging.sendoff.attempt": attempt,
     "messaging.sendoff.give_up.reason": reason,
-    "sendoff.attempt": attempt,
   };
   const options = { kind: CONSUMER, attributes, links: sender ? [{ context: sender }] : [] };
   const span = trace.getTracer("sendoff").startSpan(`${operation} ${message.topic}`, options, parent);

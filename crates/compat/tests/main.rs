@@ -7,4 +7,3 @@
 
 mod data;
 mod migrations;
-mod programs;

@@ -8,7 +8,6 @@ pub mod barrier;
 mod capability;
 #[doc(hidden)]
 pub mod cases;
-mod compat;
 pub mod delivery;
 pub mod inbox;
 mod outbox;

@@ -22,7 +22,6 @@
 pub mod backend;
 mod backoff;
 pub mod barrier;
-mod compat;
 pub mod consumer;
 pub mod error;
 pub mod inbox;

@@ -44,6 +44,3 @@ pub use tenant::{Tenant, check_name};
 pub use topic::{Kind, kind};
 pub use value::{Integers, json_again};
 pub use vm::{Entry, Modules, Program, Usage};
-
-#[doc(hidden)]
-pub use self::ExternalEvent as ForeignEvent;

@@ -67,10 +67,6 @@ pub use external::time::TimeFormat;
 pub use seen::TimedClaim;
 pub use translate::{resolve_url, translate_url};
 
-// The name released in 0.1.0.
-#[doc(hidden)]
-pub use external::admin::{TableAdmin as TableDesk, TableQuery as TableLook};
-
 /// The built-in store drivers. Add your own with [`Registry::register`].
 #[must_use]
 pub fn store_drivers() -> Registry<dyn StoreDriver> {

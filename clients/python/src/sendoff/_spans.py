@@ -60,7 +60,6 @@ def of_attempt(message: Message, subscriber: str, attempt: int, give_up: str | N
         "messaging.destination.subscription.name": subscriber,
         "messaging.sendoff.attempt": attempt,
         "messaging.sendoff.give_up.reason": give_up,
-        "sendoff.attempt": attempt,
     }
     links = [trace.Link(sender)] if sender.is_valid else []
     operation = "give_up" if give_up else "process"

@@ -104,9 +104,6 @@ pub use headers::read_delivery;
 pub use publisher::NatsPublisher;
 pub use subject::{subject_of, topic_of};
 
-#[doc(hidden)]
-pub use self::read_external as read_foreign;
-
 /// Options of a [`NatsPublisher`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NatsOptions {

@@ -215,5 +215,3 @@ pub async fn acknowledgements_at_once_send_one_continuation<S: Subject>() -> Res
     }
     Ok(())
 }
-
-crate::compat::aliases!(barrier::ack);

@@ -135,5 +135,3 @@ pub async fn a_malformed_internal_task_is_quarantined<S: Subject>() -> Result<()
     assert!(fixture.store.barrier_status(&id("b")).await?.is_none());
     Ok(())
 }
-
-crate::compat::aliases!(barrier::deadline);

@@ -32,5 +32,3 @@ pub mod transaction;
 pub use keys::WrittenKeys;
 pub use list::{CASES, check_the_list};
 pub use subject::{End, OpenTransaction, Store, Subject};
-
-crate::compat::aliases!(barrier);

@@ -208,5 +208,3 @@ pub async fn descendants_report_before_a_deadline<S: Subject>() -> Result<()> {
     assert_eq!(fixture.names("parent", Which::Failed).await?, ["failed", "overdue"]);
     Ok(())
 }
-
-crate::compat::aliases!(barrier::nest);

@@ -187,5 +187,3 @@ pub async fn an_impossible_probe_is_reported<S: Subject>() -> Result<()> {
     }
     Ok(())
 }
-
-crate::compat::aliases!(barrier::probe);

@@ -181,5 +181,3 @@ pub async fn barriers_are_listed_in_pages<S: Subject>() -> Result<()> {
     assert!(fixture.store.barriers("other", None, 10).await?.is_empty());
     Ok(())
 }
-
-crate::compat::aliases!(barrier::read);

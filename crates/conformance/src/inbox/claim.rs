@@ -151,5 +151,3 @@ pub async fn a_claim_of_nothing_is_refused<S: Subject>() -> Result<()> {
     }
     Ok(())
 }
-
-crate::compat::aliases!(inbox::claim);

@@ -24,5 +24,3 @@ mod subject;
 pub use crate::barrier::End;
 pub use list::{CASES, check_the_list};
 pub use subject::{OpenTransaction, Store, Subject};
-
-crate::compat::aliases!(inbox);

@@ -170,5 +170,3 @@ pub async fn what_does_not_decode_can_be_discarded<S: Subject>() -> Result<()> {
     assert_eq!(fixture.store.discard_deliveries(&all()).await?, 1);
     Ok(())
 }
-
-crate::compat::aliases!(inbox::quarantine);

@@ -61,5 +61,3 @@ pub async fn an_oversize_message_is_refused_for_good_and_alone<S: Subject>() -> 
     assert!(arrived.iter().all(|arrival| arrival.message.id() != "oversize"));
     Ok(())
 }
-
-crate::compat::aliases!(publisher::limits);

@@ -123,5 +123,3 @@ pub async fn a_short_lived_relay_sweeps_too<S: OutboxSubject>() -> Result<()> {
     }
     Ok(())
 }
-
-crate::compat::aliases!(relay::drain);

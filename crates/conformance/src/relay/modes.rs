@@ -276,5 +276,3 @@ pub async fn what_falls_due_does_not_wait_for_the_backlog_of_other_lanes<S: Outb
     assert!(S::facts().lanes == 1 || before < backlog / 2, "{before} left before it");
     Ok(())
 }
-
-crate::compat::aliases!(relay::modes);

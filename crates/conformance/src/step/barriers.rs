@@ -148,5 +148,3 @@ pub async fn what_was_refused_is_kept_beside_the_step<S: Subject>() -> Result<()
     assert_eq!(resolved(store.as_ref()).await?, Some(0));
     Ok(())
 }
-
-crate::compat::aliases!(step::barriers);

@@ -200,5 +200,3 @@ pub async fn an_undecodable_row_can_be_shown_and_discarded<S: OutboxSubject>() -
     assert_eq!(fixture.place("odd").await?, Some(Place::Gone));
     Ok(())
 }
-
-crate::compat::aliases!(store::admin);

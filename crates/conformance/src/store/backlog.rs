@@ -102,5 +102,3 @@ pub async fn a_row_reports_how_long_it_has_been_due<S: OutboxSubject>() -> Resul
     assert!(new < due, "{new:?} of {due:?}");
     Ok(())
 }
-
-crate::compat::aliases!(store::backlog);

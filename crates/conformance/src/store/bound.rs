@@ -144,5 +144,3 @@ fn advance(request: &mut FetchRequest, row: &Row) {
         *after = row.seq;
     }
 }
-
-crate::compat::aliases!(store::bound);

@@ -385,5 +385,3 @@ pub async fn rows_marked_as_published_are_retained_if_enabled<S: OutboxSubject>(
     assert_eq!(ids.len(), 4, "a resent message is not retained twice: {ids:?}");
     Ok(())
 }
-
-crate::compat::aliases!(store::claim);

@@ -152,5 +152,3 @@ pub async fn the_low_watermark_stays_below_paused_and_uncommitted_rows<S: Outbox
     }
     Ok(())
 }
-
-crate::compat::aliases!(store::claim_pause);

@@ -254,5 +254,3 @@ async fn attempts<S: OutboxSubject>(
     }
     Ok(attempts)
 }
-
-crate::compat::aliases!(store::fence);

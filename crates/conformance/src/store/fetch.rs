@@ -293,5 +293,3 @@ fn horizon(fetched: &FetchResult) -> Result<Horizon> {
         .horizon
         .ok_or_else(|| Error::invalid("fetching", "a fetch of ready rows returns a horizon"))
 }
-
-crate::compat::aliases!(store::fetch);

@@ -283,5 +283,3 @@ pub async fn a_message_that_falls_due_is_held_and_released<S: OutboxSubject>() -
     assert_eq!(owner.drain().await?, ["due"]);
     Ok(())
 }
-
-crate::compat::aliases!(store::hold);

@@ -42,5 +42,3 @@ pub mod wait;
 pub use list::{CASES, check_the_list};
 pub use sendoff_core::memory::PlainRow;
 pub use subject::{Facts, OpenTransaction, Store, Subject};
-
-crate::compat::aliases!(store);

@@ -309,5 +309,3 @@ pub async fn parked_rows_fill_no_fetch_and_resume_in_bounded_steps<S: OutboxSubj
     assert_eq!(drained.len(), ROWS + 1);
     Ok(())
 }
-
-crate::compat::aliases!(store::pause);

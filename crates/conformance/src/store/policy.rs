@@ -334,5 +334,3 @@ pub async fn the_messages_that_others_wait_for_are_named<S: OutboxSubject>() -> 
     assert_eq!(ids, ["1", "0"]);
     Ok(())
 }
-
-crate::compat::aliases!(store::policy);

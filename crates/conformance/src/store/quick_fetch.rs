@@ -85,5 +85,3 @@ fn describe(fetched: &FetchResult) -> Vec<String> {
     };
     fetched.rows.iter().map(describe_row).collect()
 }
-
-crate::compat::aliases!(store::quick_fetch);

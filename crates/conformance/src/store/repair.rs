@@ -133,5 +133,3 @@ pub async fn a_repair_affects_only_the_selected_messages<S: OutboxSubject>() -> 
     assert_eq!((stats.quarantined, stats.pending), (0, 3));
     Ok(())
 }
-
-crate::compat::aliases!(store::repair);

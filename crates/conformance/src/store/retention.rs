@@ -298,5 +298,3 @@ pub async fn recent_messages_are_listed<S: OutboxSubject>() -> Result<()> {
     assert_eq!((last[0].id.as_str(), last[0].place), ("1", Place::Held), "under its new position");
     Ok(())
 }
-
-crate::compat::aliases!(store::retention);

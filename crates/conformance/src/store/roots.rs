@@ -188,5 +188,3 @@ pub async fn a_retry_waits_only_for_earlier_rows_of_its_root<S: OutboxSubject>()
     }
     Ok(())
 }
-
-crate::compat::aliases!(store::roots);

@@ -272,5 +272,3 @@ pub async fn a_running_transaction_and_a_relay_do_not_disturb_each_other<S: Outb
     assert_eq!(owner.drain().await?, ["2"]);
     Ok(())
 }
-
-crate::compat::aliases!(store::send);

@@ -237,5 +237,3 @@ pub async fn a_retrying_message_can_go_to_quarantine<S: OutboxSubject>() -> Resu
     assert_eq!(fixture.find("1").await?.and_then(|found| found.retry_at), None);
     Ok(())
 }
-
-crate::compat::aliases!(store::settle);

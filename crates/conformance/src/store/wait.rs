@@ -256,5 +256,3 @@ async fn due_in<S: OutboxSubject>(
 ) -> Result<Message> {
     message(id).due_at(fixture.time_in(wait).await?).build()
 }
-
-crate::compat::aliases!(store::wait);

@@ -60,8 +60,6 @@ pub use task::{Continuation, InternalTask, TaskKind, continuation_id};
 
 pub use crate::store::delivery::BATCH_HEADER;
 
-crate::compat::aliases!(barrier);
-
 use std::time::Duration;
 
 /// How long a barrier is retained after creation, complete or not.

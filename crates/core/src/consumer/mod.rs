@@ -66,8 +66,6 @@ pub(crate) use step::NoSubscriber;
 pub use step::{DeliveryClaim, Handled, HandlerError, Handling, Step, StepError};
 pub(crate) use timeout::{ENDS_WITHIN, run_within};
 
-crate::compat::aliases!(consumer);
-
 use crate::error::{Error, Result};
 use crate::inbox::{ClaimAdmin, ConsumerName, InboxAdmin};
 use crate::time::Clock;

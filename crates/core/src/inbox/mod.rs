@@ -44,8 +44,6 @@ pub use name::{CONSUMER_BYTES_MAX, ConsumerName};
 pub use port::{BlockingInboxTransaction, InboxTransaction};
 pub use seen::{ClaimingSet, SeenSet};
 
-crate::compat::aliases!(inbox);
-
 use crate::message::Message;
 
 /// Deduplicates messages inside the handler's transaction.

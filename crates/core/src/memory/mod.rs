@@ -46,5 +46,3 @@ pub use row::PlainRow;
 pub use script::{Act, On};
 pub use store::MemoryStore;
 pub use transaction::{Memory, MemoryTransaction};
-
-crate::compat::aliases!(memory);

@@ -17,8 +17,6 @@ pub use queue_delay::QueueDelay;
 pub use retry_after::parse_retry_after;
 pub use run::{RunLimits, RunResult};
 
-crate::compat::aliases!(publisher);
-
 use async_trait::async_trait;
 
 use self::failure::{QuarantineReason, clean_error};

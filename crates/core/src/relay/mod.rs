@@ -66,8 +66,6 @@ pub use settings::RelaySettings;
 pub use stall::StallDetector;
 pub use timings::{Distribution, Timings};
 
-crate::compat::aliases!(relay);
-
 use self::sweep::final_sweep;
 use crate::error::Result;
 use crate::outbox::Wake;

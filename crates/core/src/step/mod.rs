@@ -22,5 +22,3 @@ pub use operation::{BarrierAnswer, BarrierOperation};
 pub use port::{
     Assumed, BarrierSnapshot, Conflict, Handled, Step, StepEnd, StepSnapshot, StepStore,
 };
-
-crate::compat::aliases!(step);

@@ -86,8 +86,6 @@ pub use tail::TailAdmin;
 
 pub use crate::publisher::failure::{ERROR_CHARS_MAX, QuarantineReason, clean_error};
 
-crate::compat::aliases!(store);
-
 use crate::error::Result;
 use crate::message::Message;
 use crate::publisher::PublishError;

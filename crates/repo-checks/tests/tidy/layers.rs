@@ -43,7 +43,6 @@ const DRIVERS: [&str; 7] =
 
 /// The layers of core. A module may use only modules of its own rank or lower.
 const CORE_RANKS: &[(&str, u8)] = &[
-    ("compat", 0),
     ("error", 0),
     ("platform", 0),
     ("text", 0),

@@ -54,9 +54,6 @@ pub use sample::Sample;
 pub use simulator::{Simulation, Simulator};
 pub use stats::{ScriptFailure, TenantStats};
 
-#[doc(hidden)]
-pub use self::ExternalQueue as ForeignQueue;
-
 use crate::answer::Answer;
 use crate::bucket::Folder;
 use crate::event::{Event, Request};

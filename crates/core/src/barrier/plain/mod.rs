@@ -35,8 +35,6 @@ pub use report::report;
 pub use status::{readable, status, why};
 pub use task::{note_probe, run, to_probe};
 
-crate::compat::aliases!(plain);
-
 use super::json::Json;
 use super::name::{BarrierId, MemberName};
 use super::outcome::Outcome;

@@ -22,8 +22,6 @@ pub(super) fn begin(Delivery { message, subscriber, attempt, give_up, .. }: &Del
         KeyValue::new("messaging.destination.subscription.name", subscriber.clone()),
         KeyValue::new("messaging.message.id", message.id().to_owned()),
         KeyValue::new("messaging.sendoff.attempt", i64::from(*attempt)),
-        // Dashboards may use this older name.
-        KeyValue::new("sendoff.attempt", i64::from(*attempt)),
     ];
     let reason = give_up
         .iter()

@@ -38,6 +38,3 @@ pub use relay::{
 };
 pub use rows::{EnvelopeRows, SOURCE};
 pub use store::{Outbox, OutboxRecord, OutboxStore, OutboxTransport, TransportError};
-
-#[doc(hidden)]
-pub use self::OutboxRelayCounters as RelayTally;

@@ -25,7 +25,6 @@ record Spans(SendoffTracer tracer, Map<String, Object> server) {
         var attributes = attributes(operation, "process", List.of(delivery.message()));
         attributes.put("messaging.destination.subscription.name", delivery.subscriber());
         attributes.put("messaging.sendoff.attempt", (long) delivery.attempt());
-        attributes.put("sendoff.attempt", String.valueOf(delivery.attempt())); // The name in 0.1.4.
         if (delivery.giveUp() != null) attributes.put("messaging.sendoff.give_up.reason", delivery.giveUp().reason());
         return tracer.startConsumer(operation + " " + delivery.message().topic(), attributes, delivery.message().headers());
     }
