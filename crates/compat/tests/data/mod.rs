@@ -11,12 +11,12 @@ mod worker;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sendoff::barrier::{Ack, AckBatch, BarrierDesk, BarrierId, MemberName, Outcome, Page};
+use sendoff::barrier::{Ack, AckBatch, BarrierAdmin, BarrierId, MemberName, Outcome, Page};
 use sendoff::memory::MemoryPublisher;
 use sendoff::step::{Assumed, Handled, ItemQuery, ItemWrite, Step, StepEnd, StepStore};
 use sendoff::store::{
-    KeptDesk, OutboxDesk, OutboxStore, PauseDesk, Place, RetainedQuery, Retention, SchemaState,
-    Which,
+    OutboxAdmin, OutboxStore, PauseAdmin, Place, RetainedQuery, Retention, RetentionAdmin,
+    SchemaState, Which,
 };
 use sendoff::{ErrorKind, Message, Relay};
 use sendoff_conformance::cases::scaled;
@@ -77,14 +77,14 @@ async fn mysql_data_is_migrated_and_drained() {
 }
 
 async fn upgrade(
-    store: &Arc<impl OutboxStore + OutboxDesk + BarrierDesk + StepStore>,
+    store: &Arc<impl OutboxStore + OutboxAdmin + BarrierAdmin + StepStore>,
     age: Duration,
 ) {
     upgrade_outbox(store, age).await;
     inbox_and_script_data(&**store).await;
 }
 
-async fn upgrade_outbox(store: &Arc<impl OutboxStore + OutboxDesk + BarrierDesk>, age: Duration) {
+async fn upgrade_outbox(store: &Arc<impl OutboxStore + OutboxAdmin + BarrierAdmin>, age: Duration) {
     assert_eq!(store.migrate().await.unwrap().state, SchemaState::Current);
     pending_and_delayed(store, age).await;
     quarantined_and_held(store).await;
@@ -92,7 +92,7 @@ async fn upgrade_outbox(store: &Arc<impl OutboxStore + OutboxDesk + BarrierDesk>
     assert_eq!(counts(&**store).await, [u64::from(age == BEFORE_DUE), 0, 0]);
 }
 
-async fn pending_and_delayed(store: &Arc<impl OutboxStore + OutboxDesk>, age: Duration) {
+async fn pending_and_delayed(store: &Arc<impl OutboxStore + OutboxAdmin>, age: Duration) {
     assert_eq!(counts(&**store).await, [3, 1, 1]);
     let message = |id| Message::builder("shop", "orders.placed").id(id).key("customer-2");
     let expected = [
@@ -113,7 +113,7 @@ async fn pending_and_delayed(store: &Arc<impl OutboxStore + OutboxDesk>, age: Du
     }
 }
 
-async fn quarantined_and_held(store: &Arc<impl OutboxStore + OutboxDesk>) {
+async fn quarantined_and_held(store: &Arc<impl OutboxStore + OutboxAdmin>) {
     let listed = store.quarantined(0, 10).await.unwrap();
     let listed: Vec<_> = listed.iter().map(|row| (&*row.id, &*row.reason, row.holds)).collect();
     assert_eq!(listed, [("quarantined", "permanent", 1)]);
@@ -126,7 +126,7 @@ async fn quarantined_and_held(store: &Arc<impl OutboxStore + OutboxDesk>) {
     assert_eq!(ids(&drain(store).await), ["quarantined", "held", "new"]);
 }
 
-async fn open_barrier(store: &Arc<impl OutboxStore + OutboxDesk + BarrierDesk>) {
+async fn open_barrier(store: &Arc<impl OutboxStore + OutboxAdmin + BarrierAdmin>) {
     let id = BarrierId::new("batch").unwrap();
     let status = store.barrier_status(&id).await.unwrap().unwrap();
     assert_eq!((status.total, status.pending, status.failed, status.complete), (2, 1, 1, false));
@@ -164,7 +164,7 @@ async fn inbox_and_script_data(store: &impl StepStore) {
     assert!(matches!(store.commit(&step("unseen")).await.unwrap(), StepEnd::Committed));
 }
 
-async fn paused(store: &Arc<impl OutboxStore + OutboxDesk + PauseDesk>) {
+async fn paused(store: &Arc<impl OutboxStore + OutboxAdmin + PauseAdmin>) {
     let pauses = store.pauses().await.unwrap();
     let pauses: Vec<_> = pauses.iter().map(|p| (p.kind, &*p.name, &*p.reason, p.parked)).collect();
     assert_eq!(pauses, [("topic", "mail.>", "maintenance", 1)]);
@@ -172,7 +172,7 @@ async fn paused(store: &Arc<impl OutboxStore + OutboxDesk + PauseDesk>) {
     assert_eq!(ids(&drain(store).await), ["paused"]);
 }
 
-async fn retained(store: &Arc<impl OutboxStore + OutboxDesk + KeptDesk>) {
+async fn retained(store: &Arc<impl OutboxStore + OutboxAdmin + RetentionAdmin>) {
     assert_eq!(store.retention().await.unwrap(), Retention::KeepFor(Duration::from_hours(30 * 24)));
     let oldest = RetainedQuery { from: None, until: None, id: None, after: None, rows_max: 1 };
     let mark = store.kept(&oldest).await.unwrap()[0].mark;
@@ -181,13 +181,13 @@ async fn retained(store: &Arc<impl OutboxStore + OutboxDesk + KeptDesk>) {
 }
 
 /// Pending, held and quarantined messages.
-async fn counts(store: &(impl OutboxDesk + ?Sized)) -> [u64; 3] {
+async fn counts(store: &(impl OutboxAdmin + ?Sized)) -> [u64; 3] {
     let stats = store.stats().await.unwrap();
     [stats.pending, stats.held, stats.quarantined]
 }
 
 /// Relays everything that is due and returns it in delivery order.
-async fn drain(store: &Arc<impl OutboxStore + OutboxDesk>) -> Vec<Message> {
+async fn drain(store: &Arc<impl OutboxStore + OutboxAdmin>) -> Vec<Message> {
     let publisher = Arc::new(MemoryPublisher::new());
     let relay = Relay::builder(store.clone(), publisher.clone()).build().unwrap();
     let timeout = async {

@@ -1,7 +1,6 @@
 //! Monitoring of tables that record little state: attempts, ages and locked rows.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use sendoff::memory::{Act, MemoryPublisher, On};
 use sendoff::publisher::PublishError;
