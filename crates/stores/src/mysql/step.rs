@@ -28,6 +28,9 @@ use crate::sql::value::Value;
 const HANDLING: &str = "handling a message";
 /// MySQL cannot prepare this statement.
 const SHOW_ERRORS: &str = "SHOW ERRORS";
+/// The errors with which InnoDB may roll a transaction back: a changed record, a lock wait timeout,
+/// a full lock table and a deadlock.
+const ROLLBACK_CODES: [u32; 4] = [1020, 1205, 1206, 1213];
 
 /// Runs a consumer's handler in transactions of mysql_async. The handler borrows the transaction
 /// and must return the error of any statement that fails with a deadlock.
@@ -66,10 +69,10 @@ trait Pool: Send + Sync + 'static {
         commit: bool,
     ) -> impl Future<Output = Result<(), DriverError<Self>>> + Send;
 
-    /// Whether the server still lists an error, which it forgets at the next statement that uses a table.
-    fn has_fresh_error(
+    /// The codes of the errors that the server still lists. It forgets them at the next statement that uses a table.
+    fn fresh_errors(
         transaction: &mut Self::Transaction,
-    ) -> impl Future<Output = Result<bool, DriverError<Self>>> + Send;
+    ) -> impl Future<Output = Result<Vec<u32>, DriverError<Self>>> + Send;
 
     fn kind(error: &DriverError<Self>) -> ErrorKind;
 }
@@ -90,10 +93,10 @@ impl Pool for mysql_async::Pool {
         if commit { transaction.commit().await } else { transaction.rollback().await }
     }
 
-    async fn has_fresh_error(transaction: &mut Self::Transaction) -> mysql_async::Result<bool> {
+    async fn fresh_errors(transaction: &mut Self::Transaction) -> mysql_async::Result<Vec<u32>> {
         let errors: Vec<mysql_async::Row> =
             mysql_async::prelude::Queryable::query(transaction, SHOW_ERRORS).await?;
-        Ok(!errors.is_empty())
+        Ok(errors.iter().filter_map(|error| error.get_opt("Code")?.ok()).collect())
     }
 
     fn kind(error: &mysql_async::Error) -> ErrorKind {
@@ -118,9 +121,9 @@ impl Pool for sqlx::MySqlPool {
         if commit { transaction.commit().await } else { transaction.rollback().await }
     }
 
-    async fn has_fresh_error(transaction: &mut Self::Transaction) -> sqlx::Result<bool> {
+    async fn fresh_errors(transaction: &mut Self::Transaction) -> sqlx::Result<Vec<u32>> {
         let errors = sqlx::Executor::fetch_all(&mut **transaction, SHOW_ERRORS).await?;
-        Ok(!errors.is_empty())
+        errors.iter().map(|error| sqlx::Row::try_get_unchecked(error, "Code")).collect()
     }
 
     fn kind(error: &sqlx::Error) -> ErrorKind {
@@ -222,7 +225,8 @@ async fn has_stopped_at<P: Pool>(failure: &StepError, transaction: &mut P::Trans
     }
 
     // This fails if the connection is lost, or if sqlx could not roll back to a savepoint that the deadlock removed.
-    P::has_fresh_error(transaction).await.unwrap_or(true)
+    let Ok(codes) = P::fresh_errors(transaction).await else { return true };
+    codes.iter().any(|code| ROLLBACK_CODES.contains(code))
 }
 
 /// The kind of a handler's error, if the database is at fault and not the message.

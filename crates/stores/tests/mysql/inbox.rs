@@ -161,7 +161,7 @@ async fn a_step_applies_a_message_once_and_commits_no_failed_attempt() {
     }
 }
 
-/// A step whose handler loses a deadlock, runs the statement in a message's body, and passes the deadlock on.
+/// A step whose handler loses a deadlock, runs the statements in a message's body, and passes the deadlock on.
 fn deadlocking_step(application: &Application, driver: Driver) -> Arc<dyn Step> {
     const DEADLOCK: &str = "ROLLBACK; SIGNAL SQLSTATE '40001' SET MYSQL_ERRNO = 1213";
     let sql = |message: &Message| String::from_utf8(message.body().to_vec()).unwrap();
@@ -172,7 +172,7 @@ fn deadlocking_step(application: &Application, driver: Driver) -> Arc<dyn Step> 
                 Box::pin(async move {
                     let deadlock = transaction.query_drop(DEADLOCK).await;
                     if !message.body().is_empty() {
-                        transaction.query_drop(sql(message)).await?;
+                        drop(transaction.query_drop(sql(message)).await);
                     }
                     Ok::<_, HandlerError>(deadlock?)
                 })
@@ -182,8 +182,8 @@ fn deadlocking_step(application: &Application, driver: Driver) -> Arc<dyn Step> 
             Box::pin(async move {
                 let deadlock = sqlx::Executor::execute(&mut **transaction, DEADLOCK).await;
                 if !message.body().is_empty() {
-                    sqlx::Executor::execute(&mut **transaction, sqlx::AssertSqlSafe(sql(message)))
-                        .await?;
+                    let then = sqlx::AssertSqlSafe(sql(message));
+                    drop(sqlx::Executor::execute(&mut **transaction, then).await);
                 }
                 deadlock?;
                 Ok(())
@@ -211,6 +211,23 @@ async fn a_deadlock_that_is_passed_on_is_retried_only_if_no_write_followed_it() 
             let went_on = handle("INSERT INTO invoices VALUES (1)").await;
             assert!(matches!(went_on, Err(StepError::Handler(error)) if error.is_permanent()));
         }
+        assert_eq!(application.count("invoices").await, 1);
+    }
+}
+
+#[tokio::test]
+async fn a_later_error_does_not_hide_a_write_after_a_deadlock() {
+    for driver in DRIVERS {
+        let application = Application::new().await;
+        application.execute("CREATE TABLE invoices (n INT PRIMARY KEY)").await;
+        let step = deadlocking_step(&application, driver);
+        let consumer = ConsumerName::new("billing").unwrap();
+
+        let twice = "INSERT INTO invoices VALUES (1); INSERT INTO invoices VALUES (1)";
+        let message = Message::builder("shop", "t").id("1").body(twice).build().unwrap();
+        let went_on = step.handle(&consumer, &message).await;
+
+        assert!(matches!(went_on, Err(StepError::Handler(error)) if error.is_permanent()));
         assert_eq!(application.count("invoices").await, 1);
     }
 }
