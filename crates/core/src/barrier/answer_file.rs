@@ -10,10 +10,13 @@ use super::json::Json;
 use super::outcome::Outcome;
 use crate::text::{self, FILE_BYTES_MAX};
 
-const FAILURES: [&str; 8] =
-    ["error", "fail", "failed", "failure", "rejected", "declined", "denied", "refused"];
+/// ISO 20022 writes `RJCT`.
+const FAILURES: [&str; 10] = [
+    "error", "fail", "failed", "failure", "rejected", "declined", "denied", "refused", "nack",
+    "rjct",
+];
 /// How the name of a field ends whose value may be one of those, as in `paymentStatus`.
-const STATUS_ENDINGS: [&str; 5] = ["status", "state", "result", "resultcode", "outcome"];
+const STATUS_ENDINGS: [&str; 6] = ["status", "sts", "state", "result", "resultcode", "outcome"];
 const ERROR_NAMES: [&str; 10] = [
     "err",
     "error",
@@ -122,6 +125,7 @@ fn suggests_failure(ascii: &str) -> bool {
         || errors.any(|value| !is_empty(value))
         || starts_with_failure(ascii)
         || ends_with_failure(ascii)
+        || has_failed_row(ascii)
         || is_xml_rejection(ascii)
 }
 
@@ -155,6 +159,21 @@ fn ends_with_failure(ascii: &str) -> bool {
     let mut from_end = words(line).rev();
     let (Some(last), Some(before)) = (from_end.next(), from_end.next()) else { return false };
     FAILURES.contains(&last) && !DENIALS.contains(&before)
+}
+
+/// Finds a row of CSV such as `7,rejected,no stock`. In the first of several lines, the word may name a column.
+fn has_failed_row(ascii: &str) -> bool {
+    let text = ascii.trim();
+    if text.starts_with(['{', '[', '<', '%']) {
+        return false;
+    }
+
+    let (first, rest) = text.split_once('\n').unwrap_or(("", text));
+    let is_header = !first.contains(|c: char| c.is_ascii_digit());
+    let rows = if is_header { rest } else { text };
+
+    let mut cells = rows.split([',', ';', '|', '\t', '\n']);
+    cells.any(|cell| FAILURES.contains(&cell.trim().trim_matches('"')))
 }
 
 /// Checks what follows the first word `status`, whatever the syntax, and every field whose name ends with it.
@@ -320,6 +339,10 @@ mod tests {
             (br#"[{"status":"ok"},{"status":"held"}]"#, "unknown status"),
             (br#"{"status":"Rejected"}"#, "failure"),
             (b"ok: False", "failure"),
+            (b"7,REJECTED,no stock", "failure"),
+            (b"7;declined;no stock\r\n8;ok;\r\n", "failure"),
+            (b"id,answer\r\n7,ok\r\n8,\"failed\"\r\n", "failure"),
+            (b"<Document><TxSts>RJCT</TxSts></Document>", "failure"),
             (br#"<R><Status code="500" text="Oops"/></R>"#, "failure"),
             (b"<s:Body><s:Fault></s:Fault></s:Body>", "failure"),
             (br#"{"ok":true,"result":1e999}"#, "64-bit float"),
@@ -354,6 +377,8 @@ mod tests {
             "thanks, no error was found",
             "12 processed, 0 failed",
             "done without error",
+            "id,answer,error\r\n7,ok,\r\n",
+            "<Document><TxSts>ACSC</TxSts></Document>",
         ] {
             assert!(read(text.as_bytes()).unwrap().is_ok(), "{text}");
         }
