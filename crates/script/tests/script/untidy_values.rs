@@ -8,7 +8,9 @@ use crate::script::fixture::Fixture;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rejection_resolves_its_member_whatever_its_error_is() {
-    let fixture = Fixture::new().await;
+    let mut fixture = Fixture::new().await;
+    // Without optimisation, converting the longest error takes about half a second.
+    fixture.tenant.limits.cpu *= 20;
     let errors = fixture
         .returns(
             r#"local cycle = {} cycle.again = cycle
