@@ -79,6 +79,22 @@ pub(super) fn headers(pairs: &[String]) -> Result<Headers> {
     Ok(headers)
 }
 
+/// A relay adds the outbox's id to the default source, but only the SQL stores have one.
+fn check_source(
+    configuration: &Configuration,
+    arguments: &SendArguments,
+    store: &Store,
+) -> Result<()> {
+    let has_outbox_id = store.deliveries().is_ok();
+    if has_outbox_id || arguments.id.is_none() || configuration.set(&settings::SOURCE).is_some() {
+        return Ok(());
+    }
+
+    let detail =
+        "on this store, a chosen id with the default source could be taken for another sender's";
+    Err(Error::invalid("reading --id", detail).advice("name the sender with --source"))
+}
+
 /// Sends one message, or one for each line of standard input.
 pub(crate) async fn run(
     configuration: &Configuration,
@@ -89,6 +105,7 @@ pub(crate) async fn run(
     // Validate the message before opening the store or reading the body.
     envelope.message(Vec::new())?;
     let store = Store::open(configuration, false)?;
+    check_source(configuration, arguments, &store)?;
     store.check_schema_if_allowed().await?;
     if arguments.lines {
         return lines::send(&store, envelope, arguments, format).await;

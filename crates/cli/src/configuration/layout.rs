@@ -65,6 +65,10 @@ impl Configuration {
             "debezium" => self.mapped(name, Mapping::debezium())?,
             _ => self.mapped(name, Mapping::default())?,
         };
+
+        let needs_source = name != "messaging" && self.set(&settings::SOURCE).is_none();
+        let layout = if needs_source { layout.with_default_source() } else { layout };
+
         Ok(Some(layout.with_sharing(match self.text(&settings::LAYOUT_RELAYS) {
             Some("many") => Sharing::Rows,
             _ => Sharing::Alone,
@@ -74,9 +78,6 @@ impl Configuration {
     fn mapped(&self, name: &str, known: Mapping) -> Result<Layout> {
         let mut layout = Layout::mapped_with(name, self.mapping(known)?, self.rules()?)?;
 
-        if self.set(&settings::SOURCE).is_none() {
-            layout = layout.with_default_source();
-        }
         if self.text(&settings::LAYOUT_ORDER) == Some("none") {
             layout = layout.without_order();
         }

@@ -78,9 +78,10 @@ fn survives(outage: Outage) {
     folder.write("host.toml", format!("db.url = '{}'\n{host}", standby.url("scripts")));
     std::fs::create_dir(folder.path("a")).unwrap();
     folder.write("a/default.lua", "function on_queue() native.db.put('k', { n = 1 }) end");
+    folder.write("table.toml", "source = 'shop'\nlayout.name = 'babelqueue'");
     let _running = (
         folder.start(&["relay", "--store", &url, "--to", &stream]),
-        folder.start(&["relay", "--store", &url, "--to", "stdout:", "--layout", "babelqueue"]),
+        folder.start(&["relay", "--store", &url, "--to", "stdout:", "--config", "table.toml"]),
         folder.start(&["host", "--config", "host.toml"]),
         consumer(&url, &stream),
     );

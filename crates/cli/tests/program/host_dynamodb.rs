@@ -146,7 +146,10 @@ fn unhandled_event_can_be_listed_and_discarded() {
     fs::write(fixture.path("scripts/router.lua"), "function on_route() return 'nobody' end")
         .unwrap();
     let _host = fixture.start();
-    fixture.answer(&["send", "--store", &fixture.url, "--topic", "acme.x", "--id", "m-1", "x"]);
+    let send = ["send", "--store", &fixture.url, "--topic", "acme.x", "--id", "m-1", "x"];
+    let refused = fixture.sendoff(&send).output().unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("--source"), "{refused:?}");
+    fixture.answer(&[&send[..], &["--source", "shop"]].concat());
     let list = || fixture.answer(&["quarantine", "list", "--store", &fixture.url]);
     fixture.wait("it is quarantined", || list().contains("no script nobody"));
     fixture.answer(&["quarantine", "discard", "m-1", "--store", &fixture.url]);
@@ -163,7 +166,7 @@ fn commands_work_without_optional_capabilities_or_name_the_missing_one() {
         fixture.sendoff(arguments).args(["--store", &fixture.url]).output().unwrap()
     };
     assert_eq!(run(&["doctor"]).status.code(), Some(11), "the table does not exist yet");
-    let send = ["send", "--topic", "t", "--id", "m-1", "x"];
+    let send = ["send", "--topic", "t", "--source", "shop", "--id", "m-1", "x"];
     for arguments in [&["migrate"][..], &send, &["show", "m-1"], &["pauses"], &["doctor"]] {
         let output = run(arguments);
         assert!(output.status.success(), "{arguments:?}: {output:?}");

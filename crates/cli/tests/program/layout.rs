@@ -15,10 +15,12 @@ mod babelqueue {
     const PRODUCER: &str = r#"
 import json, sys, uuid
 
+ids = sys.argv[2]
+
 def produce(db, mark):
     for n in (1, 2, 3):
         envelope = {"job": "urn:babel:orders:created", "trace_id": str(uuid.uuid4()), "data": {"n": n},
-                    "meta": {"id": "m-%d" % n, "queue": "orders", "lang": "python", "schema_version": 1,
+                    "meta": {"id": ids % n, "queue": "orders", "lang": "python", "schema_version": 1,
                              "created_at": 1749132727000}, "attempts": 0}
         body = json.dumps(envelope, separators=(",", ":"))
         db.execute("INSERT INTO orders VALUES (%s)" % mark, (n,))
@@ -38,10 +40,17 @@ else:
     produce(db, "?")
 "#;
 
+    /// The SDKs' ids are UUIDs. The order's number follows this.
+    const UUID_START: &str = "7b1f0c52-93de-4a60-8c11-5f2e6d4a900";
+
     fn produce(folder: &Folder, place: &str) {
+        produce_with_ids(folder, place, &format!("{UUID_START}%d"));
+    }
+
+    fn produce_with_ids(folder: &Folder, place: &str, ids: &str) {
         folder.write("producer.py", PRODUCER);
         let python = Command::new(sendoff_conformance::servers::python("psycopg").unwrap())
-            .args([folder.path("producer.py").as_os_str(), place.as_ref()])
+            .args([folder.path("producer.py").as_os_str(), place.as_ref(), ids.as_ref()])
             .output()
             .unwrap();
         assert!(python.status.success(), "{}", String::from_utf8_lossy(&python.stderr));
@@ -52,14 +61,20 @@ else:
     }
 
     #[test]
-    fn the_configured_source_tells_two_tables_apart() {
+    fn ids_that_are_not_uuids_wait_for_a_source() {
         let folder = Folder::new();
-        let settings = "store = 'sqlite:app.db'\nsource = 'shop'\nlayout.name = 'babelqueue'";
+        let settings = "store = 'sqlite:app.db'\nto = 'file:out.jsonl'\nlayout.name = 'babelqueue'";
         folder.write("sendoff.toml", settings);
         folder.run(&["migrate"]).ok();
-        produce(&folder, folder.path("app.db").to_str().unwrap());
+        produce_with_ids(&folder, folder.path("app.db").to_str().unwrap(), "m-%d");
 
-        folder.run(&["relay", "--to", "file:out.jsonl", "--once"]).ok();
+        let refused = folder.run(&["relay", "--once"]);
+        assert!(refused.code != 0 && refused.err.contains("no source is set"), "{refused:?}");
+        assert_eq!(folder.run(&["status", "--json"]).json()["pending"], 2);
+
+        folder.write("sendoff.toml", format!("source = 'shop'\n{settings}"));
+        folder.run(&["relay", "--once"]).ok();
+        assert_eq!(ids(&folder), ["m-1", "m-2"]);
         assert_eq!(folder.deliveries("out.jsonl")[0]["source"], "shop");
     }
 
@@ -89,7 +104,7 @@ else:
         let output =
             folder.run(&of(&["relay", "--to", "file:out.jsonl", "--once", "--json"])).ok().json();
         assert_eq!(output["tally"]["settled"], 2, "{output}");
-        assert_eq!(ids(folder), ["m-1", "m-2"]);
+        assert_eq!(ids(folder), [format!("{UUID_START}1"), format!("{UUID_START}2")]);
         let first = folder.deliveries("out.jsonl").remove(0);
         assert_eq!(
             (&first["topic"], &first["source"]),
@@ -153,8 +168,8 @@ else:
             let header = |name: &str| {
                 message.headers.as_ref().unwrap().get(name).unwrap().as_str().to_owned()
             };
-            assert_eq!(header("Nats-Msg-Id"), format!("babelqueue/m-{number}"));
-            assert_eq!(header("bq-message-id"), format!("m-{number}"));
+            assert_eq!(header("Nats-Msg-Id"), format!("babelqueue/{UUID_START}{number}"));
+            assert_eq!(header("bq-message-id"), format!("{UUID_START}{number}"));
         }
     }
 }

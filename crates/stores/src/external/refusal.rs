@@ -76,7 +76,7 @@ fn numbered_without_source(terms: &Terms) -> Option<Finding> {
 async fn has_rows_without_source(driver: &dyn Driver, terms: &Terms) -> Result<bool> {
     let is_known =
         terms.id.kind() == Some(ValueKind::Uuid) || numbered_without_source(terms).is_some();
-    if is_known || !terms.layout.is_source_default {
+    if is_known || !terms.layout.may_lack_source() {
         return Ok(false);
     }
 

@@ -13,7 +13,7 @@ fn the_babelqueue_table_is_created_relayed_and_dropped() {
     let shop = with_layout("name = 'babelqueue'");
     assert_eq!((shop.code("doctor"), shop.code("relay --once")), (11, 5));
     shop.json("migrate");
-    let envelope = r#"{"job":"urn:babel:orders:created","trace_id":"t","data":{"n":1},"meta":{"id":"m-1","queue":"orders","lang":"php","schema_version":1,"created_at":1},"attempts":0}"#;
+    let envelope = r#"{"job":"urn:babel:orders:created","trace_id":"t","data":{"n":1},"meta":{"id":"7b1f0c52-93de-4a60-8c11-5f2e6d4a9001","queue":"orders","lang":"php","schema_version":1,"created_at":1},"attempts":0}"#;
     shop.sql(&format!(
         "INSERT INTO babelqueue_outbox (queue, body) VALUES ('orders', '{envelope}')"
     ));
@@ -22,7 +22,7 @@ fn the_babelqueue_table_is_created_relayed_and_dropped() {
     assert!(refused.err.contains("would be lost"), "{refused:?}");
     shop.json("relay --once");
     let delivered = shop.delivered();
-    assert_eq!(ids(&delivered), ["m-1"]);
+    assert_eq!(ids(&delivered), ["7b1f0c52-93de-4a60-8c11-5f2e6d4a9001"]);
     assert_eq!(delivered[0]["body"], envelope);
     assert_eq!(shop.sql("SELECT status FROM babelqueue_outbox"), "published");
     shop.json("doctor");
