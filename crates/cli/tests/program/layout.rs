@@ -70,6 +70,7 @@ else:
 
         let refused = folder.run(&["relay", "--once"]);
         assert!(refused.code != 0 && refused.err.contains("no source is set"), "{refused:?}");
+        assert!(folder.run(&["status"]).out.contains("no source is set"));
         assert_eq!(folder.run(&["status", "--json"]).json()["pending"], 2);
 
         folder.write("sendoff.toml", format!("source = 'shop'\n{settings}"));

@@ -148,7 +148,7 @@ fn a_key_continues_in_wal_mode() {
 fn on_dynamodb_a_failing_message_shows_what_it_holds_and_no_command_that_would_be_refused() {
     let (folder, aws) = (Folder::new(), sendoff_conformance::servers::Calls::start().unwrap());
     let url = format!("dynamodb://{}/outbox?endpoint={}", aws.region(), aws.url());
-    folder.write("sendoff.toml", format!("store = '{url}'\nrelay.poll = '5s'"));
+    folder.write("sendoff.toml", format!("store = '{url}'\nsource = 'shop'\nrelay.poll = '5s'"));
     run(&folder, "migrate").ok();
     send(&folder, &["bad", "a"]);
     let (_receiver, _relay) = Receiver::with_relay(&folder);

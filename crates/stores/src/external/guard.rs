@@ -57,12 +57,18 @@ pub(crate) async fn claim<'a>(
     let Some(Locked { claimed, keys }) = locked else { return Ok(None) };
 
     let is_ambiguous = |row: &ClaimedRow| matches!(&row.content, Content::Message(message) if terms.layout.is_ambiguous(message));
-    if claimed.rows().iter().any(is_ambiguous) {
-        claimed.give_back().await?;
+    let Some(rows_before) = claimed.rows().iter().position(is_ambiguous) else {
+        return Ok(Some(Box::new(Guarded { driver, plan, claimed, keys })));
+    };
+
+    claimed.give_back().await?;
+    if rows_before == 0 {
         return Err(failed(driver, refusal::error(&[refusal::missing_source(&terms.layout)])));
     }
 
-    Ok(Some(Box::new(Guarded { driver, plan, claimed, keys })))
+    // `status` samples only the next rows, so the relay must stop right at the refused one.
+    let shorter = ClaimRequest { rows_max: rows_before, ..request.clone() };
+    Box::pin(claim(driver, &shorter, excluded)).await
 }
 
 /// The table may have been altered, so the next call reads the catalog again.

@@ -29,7 +29,7 @@ pub struct Layout {
     /// Whether it is accepted that the messages of a key have no order.
     pub(crate) is_unordered: bool,
     /// Whether rows without a source get the layout's name, which other tables have too.
-    is_source_default: bool,
+    pub(crate) is_source_default: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -110,14 +110,14 @@ impl Layout {
         self
     }
 
-    /// Whether the id column can show that a source is missing. BabelQueue's ids are in its envelopes.
-    pub(crate) fn may_lack_source(&self) -> bool {
-        self.is_source_default && self.kind != Kind::BabelQueue
-    }
-
     /// Whether every row gets the default source, with the id from its column.
     pub(crate) fn has_only_default_source(&self) -> bool {
-        self.may_lack_source() && !self.has_source()
+        self.is_source_default && !self.has_source() && self.kind != Kind::BabelQueue
+    }
+
+    /// Whether every row gets the default source, with the id from its envelope.
+    pub(crate) fn has_envelopes_without_source(&self) -> bool {
+        self.is_source_default && self.kind == Kind::BabelQueue
     }
 
     /// Whether another table's message could have the same source and id.

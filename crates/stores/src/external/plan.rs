@@ -31,9 +31,14 @@ impl Table {
 
 /// The plan, unless the catalog has yet to be read for it.
 pub(crate) fn known(table: &Table) -> Option<Arc<Plan>> {
-    match table.layout.as_ref().map(|layout| &layout.kind) {
-        Some(Kind::Mapped(_)) => table.bound().clone(),
-        _ => Some(Arc::clone(&table.unbound)),
+    let depends_on_table = |layout: &Layout| {
+        matches!(layout.kind, Kind::Mapped(_)) || layout.has_envelopes_without_source()
+    };
+
+    if table.layout.as_ref().is_some_and(depends_on_table) {
+        table.bound().clone()
+    } else {
+        Some(Arc::clone(&table.unbound))
     }
 }
 
@@ -50,6 +55,12 @@ pub(crate) async fn current(driver: &dyn Driver) -> Result<Arc<Plan>> {
 /// [`sendoff_core::ErrorKind::Invalid`] if the layout cannot work on the table.
 pub(crate) async fn load(driver: &dyn Driver) -> Result<Arc<Plan>> {
     let table = driver.table();
+    if let Some(layout) = table.layout.as_ref().filter(|one| one.has_envelopes_without_source()) {
+        let terms = Terms::new(table.syntax, layout, TableDescription::default(), None);
+        let refusal = Box::pin(refusal::of_envelopes(driver, &terms)).await?;
+        return Ok(bind(table, Plan::of(terms, false, Vec::from_iter(refusal))?));
+    }
+
     let Some(layout) = table.layout.as_ref().filter(|one| matches!(one.kind, Kind::Mapped(_)))
     else {
         return Ok(Arc::clone(&table.unbound));
@@ -75,9 +86,13 @@ pub(crate) async fn load(driver: &dyn Driver) -> Result<Arc<Plan>> {
     let mut refusals = refusal::of_definition(&terms);
     refusals.extend(Box::pin(refusal::of_queries(driver, &terms)).await?);
 
-    let plan = Arc::new(Plan::of(terms, is_provisional, refusals)?);
+    Ok(bind(table, Plan::of(terms, is_provisional, refusals)?))
+}
+
+fn bind(table: &Table, plan: Plan) -> Arc<Plan> {
+    let plan = Arc::new(plan);
     *table.bound() = Some(Arc::clone(&plan));
-    Ok(plan)
+    plan
 }
 
 pub(crate) async fn describe(driver: &dyn Driver) -> Result<TableDescription> {

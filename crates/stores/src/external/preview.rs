@@ -55,7 +55,11 @@ fn shown(sets: &[Assignment]) -> Option<String> {
     (!sets.is_empty()).then(|| format!("set {}", sets.join(", ")))
 }
 
-async fn next_rows(driver: &dyn Driver, terms: &Terms, rows_max: u32) -> Result<Vec<ExternalRow>> {
+pub(crate) async fn next_rows(
+    driver: &dyn Driver,
+    terms: &Terms,
+    rows_max: u32,
+) -> Result<Vec<ExternalRow>> {
     let [messages, keys] =
         [Reading::Message, Reading::Key].map(|it| terms.peek(&terms.unheld(it), it, rows_max));
     match driver.ask(PREVIEWING, &messages, Vec::new()).await {

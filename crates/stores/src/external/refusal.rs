@@ -6,13 +6,17 @@ use sendoff_core::store::{Finding, Grade, Stall, StallCause};
 use sendoff_core::{Error, Result};
 
 use super::catalog::ValueKind;
+use super::claim::decode;
 use super::layout::{Layout, Sharing, is_uuid};
 use super::named_sql::Dialect;
+use super::preview::next_rows;
 use super::sql;
 use super::table::{Driver, Plan, VERIFYING, is_transient};
 use super::terms::Terms;
 
 const RELAYING: &str = "relaying an external table";
+/// Few, because their bodies are read too.
+const ENVELOPES_SAMPLED: u32 = 10;
 
 /// The reasons that the layout and the table's definition show.
 pub(crate) fn of_definition(terms: &Terms) -> Vec<Finding> {
@@ -76,7 +80,7 @@ fn numbered_without_source(terms: &Terms) -> Option<Finding> {
 async fn has_rows_without_source(driver: &dyn Driver, terms: &Terms) -> Result<bool> {
     let is_known =
         terms.id.kind() == Some(ValueKind::Uuid) || numbered_without_source(terms).is_some();
-    if is_known || !terms.layout.may_lack_source() {
+    if is_known || !terms.layout.is_source_default {
         return Ok(false);
     }
 
@@ -97,6 +101,20 @@ async fn has_rows_without_source(driver: &dyn Driver, terms: &Terms) -> Result<b
     }
 
     Ok(false)
+}
+
+/// The same for BabelQueue's table, whose next rows must be decoded to find their ids.
+pub(crate) async fn of_envelopes(driver: &dyn Driver, terms: &Terms) -> Result<Option<Finding>> {
+    let rows = match next_rows(driver, terms, ENVELOPES_SAMPLED).await {
+        Err(error) if is_transient(&error) => return Err(error),
+        // A missing column is reported elsewhere.
+        rows => rows.unwrap_or_default(),
+    };
+
+    let mut messages = rows.iter().filter_map(|row| decode(row, &*driver.table().reader).ok());
+    let is_ambiguous = messages.any(|message| terms.layout.is_ambiguous(&message));
+
+    Ok(is_ambiguous.then(|| missing_source(&terms.layout)))
 }
 
 /// A new row with the id of a deleted one would be dropped as a duplicate, and then deleted too.

@@ -81,6 +81,24 @@ fn a_running_relay_stops_at_the_first_id_that_needs_a_source() {
 }
 
 #[test]
+fn status_shows_the_refusal_of_an_id_behind_many_uuids() {
+    let database = events("sqlite", "id text", &format!("'{UUID}'"));
+    database.execute(
+        "WITH RECURSIVE n(i) AS (SELECT 2 UNION ALL SELECT i + 1 FROM n WHERE i < 300)
+         INSERT INTO events (id, body) SELECT lower(hex(randomblob(16))), 'a' FROM n;
+         INSERT INTO events (id, body) VALUES ('order-17', 'b')",
+    );
+    database.configure("store = 'sqlite:shop.db'", &format!("{MARK}\norder = 'rowid'"));
+
+    let relay = database.folder.start(&["relay"]);
+    until("it refuses", || relay.err().contains("no source is set"));
+    drop(relay);
+
+    assert_eq!(database.folder.deliveries("out.jsonl").len(), 300);
+    database.refuses("source = \"custom\"");
+}
+
+#[test]
 fn each_imported_table_gets_its_own_source() {
     let [first, second] = [(); 2].map(|()| {
         let database = events("sqlite", "id int PRIMARY KEY", "1");
