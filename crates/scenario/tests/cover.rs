@@ -1,16 +1,16 @@
-//! Chooses a few seeds that together draw every entry, for the stores that have no time for many.
+//! Chooses a few seeds that together draw a set of entries, for the stores that have no time for many.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use crate::entries;
+use crate::entries::{self, Entry, Load};
 use crate::scenario::Scenario;
 
 const CANDIDATES: u64 = 2_000;
 /// How many of the most promising candidates are rehearsed for each choice.
 const SHORTLIST: usize = 3;
 
-type Labels = BTreeSet<&'static str>;
+pub(crate) type Labels = BTreeSet<&'static str>;
 
 struct Candidate {
     seed: u64,
@@ -31,11 +31,21 @@ impl Candidate {
     }
 }
 
-/// A greedy cover. A drawn entry may find nothing to act on, so it counts only if it takes effect
-/// in `rehearse`, which must play a seed in virtual time.
-pub(crate) fn choose(rehearse: impl Fn(u64) -> Labels) -> Vec<u64> {
+pub(crate) fn every_entry() -> Labels {
+    Labels::from_iter(entries::labels())
+}
+
+pub(crate) fn without_heavy_traffic() -> Labels {
+    &every_entry() - &Labels::from_iter(Load::ALL.iter().map(|load| load.label()))
+}
+
+/// A greedy cover, from the seeds that draw only wanted entries. A drawn entry may find nothing to act on,
+/// so it counts only if it takes effect in `rehearse`, which must play a seed in virtual time.
+pub(crate) fn choose(wanted: &Labels, rehearse: impl Fn(u64) -> Labels) -> Vec<u64> {
     let mut candidates = Vec::from_iter((1..=CANDIDATES).map(Candidate::new));
-    let mut missing = Labels::from_iter(entries::labels());
+    candidates.retain(|candidate| candidate.labels.is_subset(wanted));
+
+    let mut missing = wanted.clone();
     let mut chosen = Vec::new();
 
     while !missing.is_empty() {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::cover::Labels;
 use crate::entries::{self, Command, Conduct, Entry, Intake, Limiting, Setting};
 use crate::world::World;
 
@@ -26,8 +27,7 @@ impl Reach {
     }
 
     /// Whether an entry takes effect can depend on timing, so those that did not are only printed.
-    pub(crate) fn check_drawn(&self) {
-        let mut labels = entries::labels();
+    pub(crate) fn check_drawn(&self, mut labels: Labels) {
         for label in &labels {
             assert!(self.drawn.contains(label), "no seed drew {label}");
         }

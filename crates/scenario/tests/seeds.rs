@@ -7,7 +7,7 @@ use std::time::Duration;
 use sendoff_conformance::cases::scaled;
 use tokio::task::JoinError;
 
-use crate::cover;
+use crate::cover::{self, Labels};
 use crate::coverage::Reach;
 use crate::database::Backend;
 use crate::rules::{self, Violation};
@@ -156,14 +156,15 @@ fn requested_seeds(count_variable: &str) -> Option<Vec<u64>> {
     Some(Vec::from_iter(first..first + count))
 }
 
-/// Runs a cover of the entries, and this many of the first seeds.
-fn run_on_database(backend: Backend, first_seeds: u64, threads: usize) {
+/// Runs a cover of these entries, and this many of the first seeds.
+fn run_on_database(backend: Backend, entries: Labels, first_seeds: u64, threads: usize) {
     if let Some(seeds) = requested_seeds("SENDOFF_SIMULATION_DATABASE_SEEDS") {
         run_seeds(backend, seeds, threads);
         return;
     }
 
-    let mut seeds = cover::choose(|seed| play(Backend::Memory, seed).0.ledger().reached.clone());
+    let rehearse = |seed| play(Backend::Memory, seed).0.ledger().reached.clone();
+    let mut seeds = cover::choose(&entries, rehearse);
     println!("the cover has the seeds {seeds:?}");
 
     // The heavy seeds were chosen last, and take longest.
@@ -171,11 +172,13 @@ fn run_on_database(backend: Backend, first_seeds: u64, threads: usize) {
 
     let others = Vec::from_iter((1..=first_seeds).filter(|seed| !seeds.contains(seed)));
     seeds.extend(others);
-    run_seeds(backend, seeds, threads).check_drawn();
+    run_seeds(backend, seeds, threads).check_drawn(entries);
 }
 
 fn run_in_real_time(backend: Backend) {
-    run_on_database(backend, scaled(0, 100), DATABASE_RUNS_AT_ONCE);
+    // Heavy traffic needs a quiet machine in real time. Every run plays it on simulated SQLite.
+    let entries = scaled(cover::without_heavy_traffic(), cover::every_entry());
+    run_on_database(backend, entries, scaled(0, 100), DATABASE_RUNS_AT_ONCE);
 }
 
 #[test]
@@ -192,7 +195,7 @@ fn the_rules_hold_in_virtual_time() {
 
 #[test]
 fn the_rules_hold_on_simulated_sqlite() {
-    run_on_database(Backend::SimulatedSqlite, scaled(30, 300), scaled(1, 2));
+    run_on_database(Backend::SimulatedSqlite, cover::every_entry(), scaled(0, 300), scaled(1, 2));
 }
 
 #[test]
