@@ -55,11 +55,7 @@ fn shown(sets: &[Assignment]) -> Option<String> {
     (!sets.is_empty()).then(|| format!("set {}", sets.join(", ")))
 }
 
-pub(crate) async fn next_rows(
-    driver: &dyn Driver,
-    terms: &Terms,
-    rows_max: u32,
-) -> Result<Vec<ExternalRow>> {
+async fn next_rows(driver: &dyn Driver, terms: &Terms, rows_max: u32) -> Result<Vec<ExternalRow>> {
     let [messages, keys] =
         [Reading::Message, Reading::Key].map(|it| terms.peek(&terms.unheld(it), it, rows_max));
     match driver.ask(PREVIEWING, &messages, Vec::new()).await {

@@ -9,8 +9,7 @@ use super::catalog::ValueKind;
 use super::claim::decode;
 use super::layout::{Layout, Sharing, is_uuid};
 use super::named_sql::Dialect;
-use super::preview::next_rows;
-use super::sql;
+use super::sql::{self, Reading};
 use super::table::{Driver, Plan, VERIFYING, is_transient};
 use super::terms::Terms;
 
@@ -105,7 +104,8 @@ async fn has_rows_without_source(driver: &dyn Driver, terms: &Terms) -> Result<b
 
 /// The same for BabelQueue's table, whose next rows must be decoded to find their ids.
 pub(crate) async fn of_envelopes(driver: &dyn Driver, terms: &Terms) -> Result<Option<Finding>> {
-    let rows = match next_rows(driver, terms, ENVELOPES_SAMPLED).await {
+    let next_rows = terms.peek("", Reading::Message, ENVELOPES_SAMPLED);
+    let rows = match driver.ask(VERIFYING, &next_rows, Vec::new()).await {
         Err(error) if is_transient(&error) => return Err(error),
         // A missing column is reported elsewhere.
         rows => rows.unwrap_or_default(),
