@@ -119,7 +119,14 @@ impl Fixture {
     }
 
     /// Whether the queue has no messages, visible or not.
+    ///
+    /// The two counts are not taken at the same moment, so both can miss a message that becomes
+    /// visible between them. A second reading finds it.
     async fn is_empty(&self, queue: &str) -> bool {
+        self.counts_nothing(queue).await && self.counts_nothing(queue).await
+    }
+
+    async fn counts_nothing(&self, queue: &str) -> bool {
         let asked = self.sqs.get_queue_attributes().queue_url(self.url(queue).await);
         let all = asked.attribute_names(QueueAttributeName::All).send().await.unwrap();
         let of = |name| all.attributes().unwrap()[&name].clone();

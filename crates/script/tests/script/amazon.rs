@@ -89,7 +89,14 @@ impl Aws {
     }
 
     /// How many messages are in the queue, hidden ones included.
+    ///
+    /// The two counts are not taken at the same moment, so both can miss a message that becomes
+    /// visible between them. A second reading finds it.
     pub(crate) async fn waiting(&self, url: &str) -> u64 {
+        self.count_once(url).await.max(self.count_once(url).await)
+    }
+
+    async fn count_once(&self, url: &str) -> u64 {
         let asked = self.sqs.get_queue_attributes().queue_url(url);
         let all = asked.attribute_names(QueueAttributeName::All).send().await.unwrap();
         let of = |name| all.attributes().unwrap()[&name].parse::<u64>().unwrap();
