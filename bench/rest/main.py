@@ -20,7 +20,7 @@ WAL_HEADER_BYTES = 32
 FRAME_HEADER_BYTES = 24
 
 SUBSCRIBER = {"name": "billing", "topics": ["orders.>"], "timeout_ms": 60_000}
-START = {"type": "start", "protocol": 1, "concurrency": 1, "subscribers": [SUBSCRIBER]}
+START = {"type": "start", "protocol": 6, "concurrency": 1, "subscribers": [SUBSCRIBER]}
 
 Figures = dict[str, float]
 

@@ -117,7 +117,7 @@ fn every_option_of_a_subscriber_is_drawn() {
 
 #[test]
 fn every_result_of_a_handler_is_drawn() {
-    assert_drawn::<Conduct>(first_column("docs/reference/worker-protocol.md", "| `outcome` |"));
+    assert_drawn::<Conduct>(first_column("docs/contributing/worker-protocol.md", "| `outcome` |"));
 
     let source = read("crates/core/src/worker/handlers/handler.rs");
     let lines = between(&source, "pub enum Outcome {", "\n}").lines().map(str::trim);

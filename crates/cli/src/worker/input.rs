@@ -9,7 +9,8 @@ use super::protocol::{Answer, Start, Subscription};
 use super::schedule::TestTick;
 use super::text;
 
-const VERSION: u64 = 5;
+/// The only version of the protocol that this program speaks. Each client has the same number.
+const VERSION: u64 = 6;
 const OPERATION: &str = "reading from the application";
 
 type ParseError = serde_path_to_error::Error<serde_json::Error>;
@@ -58,14 +59,15 @@ pub(crate) fn read_start() -> Result<Start> {
     // This line holds only options, so an error may quote it.
     let refuse = |error: ParseError| Error::invalid(OPERATION, without_position(&error));
     let asked = parse::<Version>(&line).map_err(refuse)?.protocol;
-    if !asked.as_u64().is_some_and(|asked| (1..=VERSION).contains(&asked)) {
+    if asked != VERSION {
         let own = env!("CARGO_PKG_VERSION");
-        return Err(Error::invalid(
-            OPERATION,
-            format!("it needs protocol {asked}, and sendoff {own} has {VERSION}"),
-        )
-        .advice("install the same version of the client and of sendoff-cli"));
+        let what =
+            format!("the client speaks protocol {asked}, and sendoff {own} speaks {VERSION}");
+        let advice =
+            format!("install version {own} of the client, or the client's version of sendoff-cli");
+        return Err(Error::invalid(OPERATION, what).advice(advice));
     }
+
     // Reading each subscriber first lets the error name it.
     for one in parse::<List>(&line).map_err(refuse)?.subscribers {
         let Name { name } = parse(one.get()).map_err(refuse)?;

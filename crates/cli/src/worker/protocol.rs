@@ -1,4 +1,4 @@
-//! The lines exchanged with the parent process, as in `docs/reference/worker-protocol.md`.
+//! The lines exchanged with the parent process, as in `docs/contributing/worker-protocol.md`.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -18,7 +18,6 @@ use crate::log::Record;
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Start {
-    pub(super) protocol: u64,
     pub(crate) concurrency: usize,
     pub(crate) subscribers: Vec<Subscription>,
     pub(crate) pool: Option<Pool>,
@@ -302,12 +301,11 @@ impl Answer {
     }
 
     pub(super) fn outcome(&self, start: &Start, deliveries: &[Delivery]) -> worker::Outcome {
-        let error = self.error.as_deref().unwrap_or("the handler failed");
-        // Clients of version 1 remove the values themselves.
-        let cleaned = (start.protocol > 1 && self.error.is_some()).then(|| {
-            worker::without_message_values(error, deliveries.iter().map(|one| &one.message))
-        });
-        let error = cleaned.as_deref().unwrap_or(error);
+        let messages = deliveries.iter().map(|one| &one.message);
+        let cleaned =
+            self.error.as_ref().map(|error| worker::without_message_values(error, messages));
+        let error = cleaned.as_deref().unwrap_or("the handler failed");
+
         // A wait that was computed from a date may be fractional or negative.
         let seconds = self.after_ms.map_or(1.0, |ms| ms.max(0.0) / 1_000.0);
         let wait = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);

@@ -56,7 +56,7 @@ fn long_running_commands_need_neither_their_log_nor_their_output() {
         let _worker = Process::spawn_redirected(command("worker").stdin(input).stdout(output));
         let billing = json!({ "name": "billing", "topics": ["t"], "timeout_ms": 60_000 });
         let start =
-            json!({ "type": "start", "protocol": 1, "concurrency": 1, "subscribers": [billing] });
+            json!({ "type": "start", "protocol": 6, "concurrency": 1, "subscribers": [billing] });
         writeln!(application, "{start}").unwrap();
         folder.run(&["send", "--topic", "t", "--id", "order-7", "x"]).ok();
         until("the worker delivers", || folder.read("protocol").contains("order-7"));

@@ -56,7 +56,7 @@ fn a_stored_pause_with_a_false_wildcard_is_listed_and_resumed() {
 #[test]
 fn the_console_searches_for_a_false_wildcard_literally_and_says_so() {
     let folder = Folder::with_store();
-    let application = Application::start_with(&folder, &json!({}));
+    let application = Application::start(&folder);
 
     let port = listening_port(&application.relay);
     let page = text_with(port, "/console/messages?topic=orders*", &log_in(port, TOKEN));

@@ -20,8 +20,7 @@ pub(crate) fn start(changes: &Value) -> Value {
     for (name, value) in changes.as_object().unwrap() {
         billing[name] = value.clone();
     }
-    let protocol = changes.get("protocol").unwrap_or(&json!(1)).clone();
-    json!({ "type": "start", "protocol": protocol, "concurrency": 1, "subscribers": [billing] })
+    json!({ "type": "start", "protocol": 6, "concurrency": 1, "subscribers": [billing] })
 }
 
 pub(crate) struct Application {
@@ -170,7 +169,7 @@ fn the_console_aborts_a_batchs_running_handler() {
     const OPERATOR: &str = "an-operators-token-of-the-tests";
     let folder = Folder::with_store();
     configure(&folder, &format!("admin.operator_tokens = 'operator:{OPERATOR}'"));
-    let mut application = Application::start_with(&folder, &json!({ "protocol": 3 }));
+    let mut application = Application::start_with(&folder, &json!({}));
 
     folder.create("plain", &["p1"], &[]);
     folder.create("b", &["a1"], &[]);
@@ -270,14 +269,16 @@ fn any_text_passes_the_pipes() {
 #[test]
 fn a_bad_start_gets_one_error_line() {
     let folder = Folder::with_store();
-    let mut newer = start(&json!({}));
-    newer["protocol"] = 6.into();
+    let (mut older, mut newer) = (start(&json!({})), start(&json!({})));
+    (older["protocol"], newer["protocol"]) = (5.into(), 7.into());
+    let advice = concat!("install version ", env!("CARGO_PKG_VERSION"), " of the client");
     for (line, expected) in [
         ("{\"secret\n".to_owned(), "malformed"),
         (json!({ "type": "stop" }).to_string(), "the first line"),
-        (newer.to_string(), "protocol 6"),
-        (r#"{"type": "start", "protocol": 2, "protocol": 6}"#.to_owned(), "protocol 6"),
-        (format!("\n \r\n{newer}"), "protocol 6"),
+        (older.to_string(), advice),
+        (newer.to_string(), "protocol 7"),
+        (r#"{"type": "start", "protocol": 6, "protocol": 7}"#.to_owned(), "protocol 7"),
+        (format!("\n \r\n{newer}"), "protocol 7"),
         (start(&json!({ "batch_max": 1.5 })).to_string(), "batch_max: invalid type"),
         (start(&json!({ "name": "a.b" })).to_string(), "name must be"),
         (start(&json!({ "topics": [] })).to_string(), "needs a topic"),

@@ -15,7 +15,8 @@ fn quarantined(folder: &Folder, reason: &str) -> Vec<Value> {
 fn a_sender_makes_no_tick_or_give_up_delivery_but_a_copy_still_runs() {
     on_each(|folder| {
         configure(folder, "");
-        let schedule = json!({ "protocol": 3, "name": "purge", "topics": [], "schedule": { "cron": "0 3 29 FEB *" } });
+        let schedule =
+            json!({ "name": "purge", "topics": [], "schedule": { "cron": "0 3 29 FEB *" } });
         let purge = Application::start_with(folder, &schedule);
         let mut billing = Application::start(folder);
 

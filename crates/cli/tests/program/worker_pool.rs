@@ -11,7 +11,7 @@ use crate::program::stores::postgres;
 use crate::program::worker::{Application, run, send, start};
 
 fn with_pool(command: Command, pool: Value) -> Application {
-    let mut line = start(&json!({ "protocol": 2 }));
+    let mut line = start(&json!({}));
     line["pool"] = pool;
     Application::spawn(command, &line)
 }
@@ -77,7 +77,7 @@ fn a_worker_that_only_registers_asks_nothing_and_takes_nothing() {
     let folder = Folder::with_store();
     send(&folder, "a1");
 
-    let mut line = start(&json!({ "protocol": 2 }));
+    let mut line = start(&json!({}));
     line["pool"] = json!({});
     line["register_only"] = json!(true);
     let mut application = Application::spawn(folder.command(&["worker"]), &line);

@@ -9,21 +9,20 @@ use crate::program::stores::on_each;
 use crate::program::worker::{Application, await_counts, configure, run, send, start};
 
 #[test]
-fn a_long_error_is_cut_and_from_version_2_loses_its_values() {
-    for (protocol, expected) in [(1, "no user 'ada' here é"), (2, "no user ... here\"")] {
-        let folder = Folder::with_store();
-        let mut application = Application::start_with(&folder, &json!({ "protocol": protocol }));
-        send(&folder, "a1");
-        let (id, long) = (application.read()["id"].take(), "é".repeat(1 << 20));
-        application.write(&json!({
-            "type": "result", "id": id, "outcome": "rejected",
-            "error": format!("no user 'ada' here\n{long}"), "detail": long,
-        }));
-        await_counts(&folder, &[("quarantined", 1)]);
-        let shown = run(&folder, "messages show a1").to_string();
-        assert!(shown.contains(expected), "{shown}");
-        application.stop();
-    }
+fn a_long_error_is_cut_and_loses_its_values() {
+    let folder = Folder::with_store();
+    let mut application = Application::start(&folder);
+    send(&folder, "a1");
+    let (id, long) = (application.read()["id"].take(), "é".repeat(1 << 20));
+    application.write(&json!({
+        "type": "result", "id": id, "outcome": "rejected",
+        "error": format!("no user 'ada' here\n{long}"), "detail": long,
+    }));
+
+    await_counts(&folder, &[("quarantined", 1)]);
+    let shown = run(&folder, "messages show a1").to_string();
+    assert!(shown.contains("no user ... here\""), "{shown}");
+    application.stop();
 }
 
 #[test]
@@ -75,7 +74,7 @@ fn a_drain_waits_for_what_handlers_send_but_not_for_a_retry() {
 
 #[test]
 fn the_log_reaches_the_application_once_unless_it_has_a_format() {
-    let (folder, mut line) = (Folder::with_store(), start(&json!({ "protocol": 2 })));
+    let (folder, mut line) = (Folder::with_store(), start(&json!({})));
     line["log"] = true.into();
     let mut application = Application::spawn(folder.command(&["worker"]), &line);
     application.next("ready");

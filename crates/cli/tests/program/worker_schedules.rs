@@ -13,7 +13,7 @@ const LEAP_DAY: &str = "0 3 29 FEB *";
 
 fn start_line(cron: &str, zone: &str) -> Value {
     let schedule = json!({ "cron": cron, "zone": zone });
-    start(&json!({ "protocol": 3, "name": "report", "topics": [], "schedule": schedule }))
+    start(&json!({ "name": "report", "topics": [], "schedule": schedule }))
 }
 
 fn application(folder: &Folder) -> Application {
@@ -72,8 +72,7 @@ fn an_operator_sees_a_schedule_and_runs_it_now() {
 #[test]
 fn a_worker_with_schedules_off_makes_no_tick() {
     let folder = Folder::with_store();
-    let every_second =
-        json!({ "protocol": 3, "name": "report", "topics": [], "schedule": { "every_ms": 1_000 } });
+    let every_second = json!({ "name": "report", "topics": [], "schedule": { "every_ms": 1_000 } });
 
     configure(&folder, "relay.schedules = 'off'");
     let staging = Application::start_with(&folder, &every_second);

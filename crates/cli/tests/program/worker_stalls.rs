@@ -197,7 +197,7 @@ fn billing_of(folder: &Folder) -> Value {
 #[test]
 fn each_kind_of_pause_is_shown_with_its_subscriber() {
     let folder = Folder::with_store();
-    let mut billing = Application::start_with(&folder, &json!({ "protocol": 2 }));
+    let mut billing = Application::start(&folder);
     send(&folder, "a1");
     let id = billing.next("deliver")["id"].take();
     billing.write(

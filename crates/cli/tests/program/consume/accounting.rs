@@ -67,7 +67,7 @@ impl Queue {
 
     fn worker(&self, folder: &Folder, name: &str, topic: &str) -> Application {
         let topics = [topic, &self.foreign_topic];
-        let options = json!({ "protocol": 4, "name": name, "topics": topics, "broker": self.url });
+        let options = json!({ "name": name, "topics": topics, "broker": self.url });
 
         let mut command = folder.command(&["worker", "--log-format", "json"]);
         command.envs(self.variables.clone());

@@ -14,9 +14,8 @@ fn only_the_owner_reads(broker: &str) {
         send(&shop, id);
         shop.run(&["relay", "--once", "--to", broker]).ok();
     };
-    let start = |folder: &Folder, url: &str| {
-        Application::start_with(folder, &json!({ "protocol": 4, "broker": url }))
-    };
+    let start =
+        |folder: &Folder, url: &str| Application::start_with(folder, &json!({ "broker": url }));
 
     publish("a1");
     let first = Folder::with_store();
@@ -81,7 +80,7 @@ fn the_status_shows_a_consumer_that_is_refused() {
 
     send(&first, "a1");
     first.run(&["relay", "--once", "--to", &from]).ok();
-    let mut owner = Application::start_with(&first, &json!({ "protocol": 4, "broker": from }));
+    let mut owner = Application::start_with(&first, &json!({ "broker": from }));
     assert_eq!(owner.answer("applied"), "a1");
     owner.stop();
 

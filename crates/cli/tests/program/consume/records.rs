@@ -67,7 +67,7 @@ impl Fixture {
         let mut command = self.folder.command(&["worker"]);
         command.envs(self.variables.clone());
 
-        let options = json!({ "protocol": 4, "broker": self.broker, "topics": [topic] });
+        let options = json!({ "broker": self.broker, "topics": [topic] });
         let mut application = Application::spawn(command, &start(&options));
         application.next("ready");
         application

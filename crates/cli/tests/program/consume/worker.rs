@@ -28,7 +28,7 @@ impl Fixture {
 
         let mut command = self.folder.command(&["worker"]);
         command.envs(self.variables.clone()).env("SENDOFF_RELAY_INTAKE_BACKLOG_MAX", "2");
-        let options = json!({ "protocol": 4, "broker": self.broker });
+        let options = json!({ "broker": self.broker });
         let mut application = Application::spawn(command, &start(&options));
         application.next("ready");
         until("its backlog is full", || application.relay.err().contains("intake_full"));
@@ -44,7 +44,7 @@ impl Fixture {
 fn a_brokers_outage_shows_without_its_password_and_leaves_the_worker_ready() {
     let folder = Folder::with_store();
     let broker = format!("amqp://me:hush@127.0.0.1:{}", free_port().unwrap());
-    let application = Application::start_with(&folder, &json!({ "protocol": 4, "broker": broker }));
+    let application = Application::start_with(&folder, &json!({ "broker": broker }));
     until("the outage is reported", || billing_of(&folder)["state"] == "not_reading");
     assert_eq!(billing_of(&folder)["topics"], json!(["orders.>"]));
 
@@ -72,7 +72,7 @@ fn a_queues_message_of_another_topic_is_kept_until_a_subscriber_takes_it() {
     shop.run(&["relay", "--once", "--to", &format!("{broker}&queue=billing")]).ok();
 
     let folder = Folder::with_store();
-    let options = json!({ "protocol": 4, "broker": broker });
+    let options = json!({ "broker": broker });
     let mut application = Application::start_with(&folder, &options);
     assert_eq!(application.answer("applied"), "a1");
 
@@ -80,7 +80,7 @@ fn a_queues_message_of_another_topic_is_kept_until_a_subscriber_takes_it() {
     until("the refund is kept", || kept().contains("no_route"));
     application.stop();
 
-    let options = json!({ "protocol": 4, "broker": broker, "topics": ["refunds"] });
+    let options = json!({ "broker": broker, "topics": ["refunds"] });
     let mut application = Application::start_with(&folder, &options);
     run(&folder, "quarantine requeue --inbox --all");
     assert_eq!(application.answer("applied"), "a0");
@@ -90,8 +90,7 @@ fn a_queues_message_of_another_topic_is_kept_until_a_subscriber_takes_it() {
 fn a_subscriber_of_several_kafka_topics_reads_nothing_and_says_why() {
     let folder = Folder::with_store();
     let broker = format!("kafka://127.0.0.1:{}/orders.placed,orders.paid", free_port().unwrap());
-    let _application =
-        Application::start_with(&folder, &json!({ "protocol": 4, "broker": broker }));
+    let _application = Application::start_with(&folder, &json!({ "broker": broker }));
 
     until("it is refused", || billing_of(&folder)["state"] == "not_reading");
     assert!(billing_of(&folder).to_string().contains("order=topic"));
@@ -103,7 +102,7 @@ fn an_invalid_broker_is_refused_by_name() {
     for broker in
         ["kafka://me:hush@127.0.0.1:1", "http://me:hush@127.0.0.1:1", "kafak://me:hush@a", ""]
     {
-        let options = json!({ "protocol": 4, "broker": broker });
+        let options = json!({ "broker": broker });
         let output = Application::spawn(folder.command(&["worker"]), &start(&options)).relay.wait();
 
         let text = output.out + &output.err;
@@ -120,7 +119,7 @@ fn a_moved_subscriber_gets_no_superseded_update() {
     configure(folder, "");
     send(folder, "a1 a2");
 
-    let options = json!({ "protocol": 3, "latest": true, "wait_ms": 1_000 });
+    let options = json!({ "latest": true, "wait_ms": 1_000 });
     let mut application = Application::start_with(folder, &options);
     assert_eq!(application.answer("applied"), "a2");
     until("it has no deliveries", || deliveries_in(folder) == 0);

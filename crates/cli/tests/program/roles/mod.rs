@@ -131,7 +131,7 @@ fn run_host(logins: &Logins) {
 }
 
 fn run_worker(logins: &Logins) {
-    let mut start = start(&json!({ "protocol": 3 }));
+    let mut start = start(&json!({}));
     let report = json!({ "name": "report", "topics": [], "timeout_ms": 60_000, "schedule": { "cron": "0 3 29 FEB *" } });
     start["subscribers"].as_array_mut().unwrap().push(report);
     let mut application = Application::spawn(logins.command("worker"), &start);
