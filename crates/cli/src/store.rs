@@ -170,8 +170,7 @@ fn check_table_schema(configuration: &Configuration) -> Result<(), Error> {
 pub(crate) fn check_flags(configuration: &Configuration, url: &str) -> Result<(), Error> {
     let own = store_drivers().driver(url)?.settings();
     for (setting, flag) in driver_flags(configuration) {
-        // 0.1.0 ignores --schema on DynamoDB, which has no settings.
-        if !own.is_empty() && own.iter().all(|own| own.key != setting.key) {
+        if own.iter().all(|own| own.key != setting.key) {
             return Err(Error::invalid(
                 OPERATION,
                 format!("--{flag} does not apply to this store"),

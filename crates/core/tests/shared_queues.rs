@@ -9,9 +9,7 @@ use sendoff_core::backend::Store;
 use sendoff_core::consumer::{BrokerQueue, Subscription};
 use sendoff_core::inbox::{ConsumerName, DeliveryQuery, WhichDelivery};
 use sendoff_core::memory::MemoryStore;
-use sendoff_core::store::delivery::{
-    IntakeStatus, Running, SubscriberState, SubscriberStatus, WorkerReport,
-};
+use sendoff_core::store::delivery::{IntakeStatus, SubscriberState, SubscriberStatus};
 use sendoff_core::store::{PauseScope, Which};
 use sendoff_core::time::Clock;
 use sendoff_core::worker::{Subscriber, WorkerBuilder, remove_subscriber};
@@ -302,30 +300,6 @@ async fn a_subscriber_that_drops_all_that_it_reads_says_so() {
         assert_eq!(state().await, SubscriberState::Ok);
     };
     fixture.worker(&[BILLING]).run(steps).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_worker_of_0_1_6_on_a_shared_queue_shows_in_both_states() {
-    let fixture = Fixture::new().await;
-    let old_report = r#"{"deliveries":0,"oldest":[],"intake":{"is_reader":true,"ignored":41}}"#;
-    let mut report = WorkerReport::default();
-    report.running.insert("billing".into(), serde_json::from_str::<Running>(old_report).unwrap());
-
-    let check = async {
-        sleep(A_WHILE).await;
-        fixture.store.deliveries().unwrap().heartbeat("old", A_WHILE, &report).await.unwrap();
-
-        for subscriber in ["billing", "email"] {
-            let status = fixture.status(subscriber).await;
-            assert_eq!(status.state(), SubscriberState::Dropping);
-            assert!(status.problem().unwrap().advice.contains("upgrade the workers of 0.1.6"));
-        }
-        assert_eq!(fixture.intake("billing").await.ignored, 41);
-
-        sleep(2 * A_WHILE).await;
-        assert_eq!(fixture.status("email").await.state(), SubscriberState::Ok);
-    };
-    fixture.worker(&[BILLING, EMAIL]).run(check).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,10 +28,6 @@ pub struct KafkaPublisher {
     client: Arc<Client>,
     batcher: Batcher,
 }
-
-// Part of the released API. The client's fields do not imply them.
-impl UnwindSafe for KafkaPublisher {}
-impl RefUnwindSafe for KafkaPublisher {}
 
 impl KafkaPublisher {
     /// A publisher to `kafka://host:9092,host2:9092`. With `/TOPIC`, all messages go to that topic.

@@ -161,18 +161,6 @@ fn on_dynamodb_a_failing_message_shows_what_it_holds_and_no_command_that_would_b
 }
 
 #[test]
-fn an_older_relay_is_named_as_the_reason_that_a_message_stays_in_flight() {
-    let folder = Folder::with_store();
-    send(&folder, &["a"]);
-    let older = "INSERT INTO sendoff_relay (id, lease_until, started_at) \
-                 VALUES ('older', 4000000000000000, 0); \
-                 UPDATE sendoff_lane SET owner = 'older', lease_until = 4000000000000000";
-    folder.database().execute_batch(older).unwrap();
-    let busy = run(&folder, "messages discard a --yes --wait 1ms");
-    assert!(busy.code == 9 && busy.out.contains("upgrade or stop it"), "{busy:?}");
-}
-
-#[test]
 fn a_message_in_flight_is_reported_and_kept() {
     let folder = Folder::with_store();
     let (receiver, _relay) = Receiver::with_relay(&folder);

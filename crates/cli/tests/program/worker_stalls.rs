@@ -222,7 +222,7 @@ fn a_stuck_worker_is_shown_beside_a_healthy_one() {
     let folder = Folder::with_store();
     let billing = Application::start(&folder);
     folder.sql(
-        r#"INSERT INTO sendoff_outbox_worker VALUES ('other', unixepoch() * 1000000, 3600000000,
+        r#"INSERT INTO sendoff_outbox_worker (id, seen_at, lease_us, running) VALUES ('other', unixepoch() * 1000000, 3600000000,
            '{"billing": {"deliveries": 10, "oldest": [], "is_stuck": true}}')"#,
     );
     assert_eq!(billing_of(&folder)["state"], "stuck");

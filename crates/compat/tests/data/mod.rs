@@ -2,6 +2,7 @@
 //! content.
 
 mod broker;
+mod fence;
 mod limits;
 mod restore;
 mod schedules;

@@ -87,7 +87,7 @@ impl Lease {
                 event = "consumer_name_reused",
                 consumer = self.name.as_str(),
                 from = self.address,
-                "standing by for a process that has another URL, or a version before 0.1.6; \
+                "standing by for a process that has another URL; \
                  to read several URLs, give each its own consumer name"
             );
         }

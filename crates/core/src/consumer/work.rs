@@ -363,7 +363,6 @@ impl Executor {
             return result;
         }
 
-        // Releases up to 0.1.6 do not know the mark, but they never requeue an entry with this reason.
         entry.reason = QuarantineReason::Undecodable;
         entry.error = format!(
             "the entry is truncated, because the database cannot store its {} bytes; \

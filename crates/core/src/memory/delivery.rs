@@ -180,7 +180,7 @@ impl DeliveryStore for MemoryDeliveries {
     async fn peers(&self) -> Result<Peers> {
         let mut peers = Peers::default();
         for (id, running) in self.snapshot(1).await?.workers {
-            peers.add_worker(id, running);
+            peers.workers.insert(id, running.into_keys().collect());
         }
 
         peers.has_aborts = self.lock()?.0.deliveries.pending_aborts().next().is_some();

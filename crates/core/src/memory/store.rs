@@ -19,7 +19,7 @@ use crate::error::Result;
 use crate::lane::LANES_DEFAULT;
 use crate::message::Message;
 use crate::publisher::PublishError;
-use crate::store::delivery::{BatchCommand, DeliveryStore, announce};
+use crate::store::delivery::{BatchCommand, DeliveryStore};
 use crate::store::{
     ActionRequest, Backlog, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant,
     LeaseRequest, OpenSender, OutboxStore, PublishFailure, PublishResult, RelayHeartbeat, RelayId,
@@ -219,7 +219,6 @@ impl OutboxStore for MemoryStore {
         let cancelled: Vec<i64> = seqs.filter(|seq| state.cancelling.contains_key(seq)).collect();
         result.withhold(&cancelled);
         drop(state);
-        announce(self.subscribed());
         Ok(result)
     }
 

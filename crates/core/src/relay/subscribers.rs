@@ -15,10 +15,8 @@ use crate::barrier::{InternalTask, TaskKind};
 use crate::error::{Error, Result};
 use crate::message::Message;
 use crate::publisher::{PublishError, Publisher};
-use crate::store::delivery::{
-    BatchCommand, DeliveryStore, Listing, Subscribers, TargetsOf, announced,
-};
-use crate::store::{Content, FetchRequest, FetchResult, OutboxStore};
+use crate::store::delivery::{BatchCommand, DeliveryStore, Listing, Subscribers, TargetsOf};
+use crate::store::{Content, FetchResult, OutboxStore};
 
 /// The address of a worker's relay that has no target.
 pub(crate) const NO_TARGET: &str = "worker:";
@@ -37,8 +35,11 @@ impl Subscribers {
         if !self.has_copies {
             return Ok(());
         }
-        Err(Error::invalid(SHARING, "it has subscribers of 0.1.3, which only a worker serves")
-            .advice("upgrade the workers first, or run `sendoff subscribers remove NAME`"))
+        Err(Error::invalid(
+            SHARING,
+            "it has waiting copies from 0.1.3, which a worker must convert",
+        )
+        .advice("start a worker first, or run `sendoff subscribers remove NAME`"))
     }
 
     /// The error of a [`ClaimStore`](crate::store::ClaimStore) whose outbox has subscribers.
@@ -59,8 +60,6 @@ pub(crate) struct Registry {
     exist: AtomicBool,
     /// A read has found other subscribers or targets than the one before.
     has_changed: AtomicBool,
-    /// The store that the latest fetch announced.
-    announced: Mutex<Option<Arc<dyn DeliveryStore>>>,
     deadlines: Box<Deadlines>,
 }
 
@@ -84,7 +83,7 @@ impl Registry {
 
     pub(super) fn store(&self, outbox: &dyn OutboxStore) -> Option<Arc<dyn DeliveryStore>> {
         let own = self.worker.as_ref().map(|worker| Arc::clone(&worker.deliveries));
-        own.or_else(|| outbox.subscribed()).or_else(|| lock(&self.announced).clone())
+        own.or_else(|| outbox.subscribed())
     }
 
     /// Runs an internal task. A script host has its own wait for its tenants' deadlines.
@@ -111,18 +110,6 @@ impl Registry {
             Some(host) => host.publish(message).await,
             None => outbox.attend(message).await,
         }
-    }
-
-    pub(super) async fn fetch(
-        &self,
-        outbox: &dyn OutboxStore,
-        request: &FetchRequest,
-    ) -> Result<FetchResult> {
-        let (result, store) = announced(outbox.look(request)).await;
-        if result.is_ok() && !request.background {
-            *lock(&self.announced) = store;
-        }
-        result
     }
 
     /// Reads the subscribers after the rows, so that it finds all who were there when those were sent.

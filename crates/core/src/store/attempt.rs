@@ -78,10 +78,10 @@ impl FailedAttempt {
     pub fn prepend_to(&self, earlier: &[Self]) -> String {
         let kept = std::iter::once(self).chain(earlier).take(Self::KEPT_MAX);
         let entry = |one: &Self| {
-            // Releases up to 0.1.6 look for `asked` at the start of the text, so that key must also sort first.
-            let mut entry = if one.is_requested { json!({ "asked": true }) } else { json!({}) };
-            entry["at"] = json!(one.at.as_microsecond());
-            entry["error"] = json!(one.error);
+            let mut entry = json!({ "at": one.at.as_microsecond(), "error": one.error });
+            if one.is_requested {
+                entry["asked"] = json!(true);
+            }
             if one.is_last_timeout {
                 entry["last_timeout"] = json!(true);
             }

@@ -11,7 +11,7 @@ use crate::time::Timestamp;
 pub struct RelayId(String);
 
 impl RelayId {
-    pub(crate) const WORKER_SUFFIX: &str = "-worker";
+    pub(crate) const WORKER_SUFFIX: &str = "/worker";
 
     /// Creates an id from the process id and a UUIDv7.
     #[must_use]

@@ -195,12 +195,10 @@ pub trait OutboxStore: fmt::Debug + Send + Sync + 'static {
     }
 
     /// Where to fan out the fetched rows. `None` if the store has no subscribers, as of its latest
-    /// fetch. A store that wraps another one should pass this on.
+    /// fetch.
     ///
     /// While there are subscribers, a settlement must hold no row that was not fetched.
-    fn subscribed(&self) -> Option<Arc<dyn delivery::DeliveryStore>> {
-        None
-    }
+    fn subscribed(&self) -> Option<Arc<dyn delivery::DeliveryStore>>;
 
     /// Where a relay checks and reports the members of batches, even if there is no subscriber.
     /// A store that wraps another one should pass this on.

@@ -114,7 +114,6 @@ impl Intake {
             error: error.as_deref().map(clean_error),
             is_reader: consumer.is_active,
             is_divided: self.subscription.divides_keys(),
-            shares_queues: true,
             ..observed
         }
     }

@@ -114,7 +114,7 @@ impl Worker {
     /// that too, but does not say when.
     ///
     /// # Errors
-    /// Database errors, and [`crate::ErrorKind::Invalid`] while a relay of 0.1.3 or earlier is running.
+    /// Database errors.
     pub async fn register(&self) -> Result<()> {
         register::at_start(&self.0).await
     }

@@ -1,11 +1,13 @@
 //! During a database failure the relay is not ready, loses nothing and recovers on its own.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff_core::memory::{Act, MemoryStore, On};
 use sendoff_core::relay::{Backoff, RelaySettings};
+use sendoff_core::store::delivery::DeliveryStore;
 use sendoff_core::store::{
     Backlog, FetchRequest, FetchResult, LeaseGrant, LeaseRequest, OutboxAdmin, OutboxStore,
     PublishResult, RelayId, ResumeRequest, ResumeResult, Settled,
@@ -68,6 +70,10 @@ impl Faulty {
 impl OutboxStore for Faulty {
     fn address(&self) -> &str {
         self.inner.address()
+    }
+
+    fn subscribed(&self) -> Option<Arc<dyn DeliveryStore>> {
+        self.inner.subscribed()
     }
 
     async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant> {

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use sendoff_core::memory::{MemoryPublisher, MemoryStore};
+use sendoff_core::memory::MemoryStore;
 use sendoff_core::relay::{Progress, RelaySettings, RowLockRelay};
-use sendoff_core::store::delivery::{DeliveryFilter, Subscribers};
+use sendoff_core::store::delivery::DeliveryStore;
 use sendoff_core::store::{
     Backlog, ClaimRequest, ClaimStore, Claimed, FetchRequest, FetchResult, LaneCursor, LeaseGrant,
     LeaseRequest, OutboxAdmin, OutboxStore, PauseAdmin, PauseScope, PublishResult, RelayId,
     ResumeRequest, ResumeResult, Settled,
 };
-use sendoff_core::{Message, Relay, Result};
+use sendoff_core::{Relay, Result};
 use tokio::time::{Instant, sleep};
 
 use crate::relay::fixture::{Fixture, message};
@@ -29,10 +29,7 @@ struct Silent {
 
 impl Silent {
     fn of(fixture: &Fixture, quick: bool) -> Arc<Self> {
-        Self::around(fixture.store.another(), quick)
-    }
-
-    fn around(store: MemoryStore, quick: bool) -> Arc<Self> {
+        let store = fixture.store.another();
         Arc::new(Self { store, quick, costly_calls: 0.into(), look_delay_ms: 0.into() })
     }
 }
@@ -41,6 +38,10 @@ impl Silent {
 impl OutboxStore for Silent {
     fn address(&self) -> &str {
         "silent:"
+    }
+
+    fn subscribed(&self) -> Option<Arc<dyn DeliveryStore>> {
+        self.store.subscribed()
     }
 
     async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant> {
@@ -278,22 +279,4 @@ async fn an_idle_relay_makes_one_cheap_call_per_poll_and_still_notices_a_pause()
     fixture.store.resume(None).await.expect("resumed");
     fixture.delivered(1).await;
     relay.stop().await;
-}
-
-/// `Silent` does not pass on `subscribed`, like any wrapper that was written for 0.1.3.
-#[tokio::test(start_paused = true)]
-async fn a_relay_on_a_wrapped_store_serves_the_subscribers() {
-    let (store, target) = (MemoryStore::new(), MemoryPublisher::new());
-    let (deliveries, billing) =
-        (store.deliveries(), Subscribers::one("billing", vec![">".parse().unwrap()]));
-    store.migrate().await.unwrap();
-    deliveries.register(&billing, Duration::MAX).await.unwrap();
-    store.send_all(&[Message::builder("shop", "orders.placed").build().unwrap()]).await.unwrap();
-    let wrapped = Silent::around(store, true);
-    Relay::builder(wrapped, Arc::new(target.clone()))
-        .build()
-        .unwrap()
-        .run(target.delivered(1))
-        .await;
-    assert_eq!(deliveries.list(&DeliveryFilter::first(9)).await.unwrap().len(), 1);
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use sendoff_core::memory::{Act, MemoryStore, On};
 use sendoff_core::relay::RelaySettings;
+use sendoff_core::store::delivery::DeliveryStore;
 use sendoff_core::store::{
     Backlog, FetchRequest, FetchResult, LeaseGrant, LeaseRequest, OutboxAdmin, OutboxStore,
     PublishResult, RelayId, Settled, StallCause,
@@ -41,6 +42,10 @@ impl Obstructed {
 impl OutboxStore for Obstructed {
     fn address(&self) -> &str {
         self.inner.address()
+    }
+
+    fn subscribed(&self) -> Option<Arc<dyn DeliveryStore>> {
+        self.inner.subscribed()
     }
 
     async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant> {

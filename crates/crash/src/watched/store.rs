@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff::lane::Lane;
+use sendoff::store::delivery::DeliveryStore;
 use sendoff::store::{
     Backlog, Content, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant, LeaseRequest,
     OpenSender, OutboxStore, Outcome, PublishResult, RelayHeartbeat, RelayId, ResumeRequest,
@@ -69,6 +70,10 @@ impl WatchedStore {
 impl OutboxStore for WatchedStore {
     fn address(&self) -> &str {
         self.inner.address()
+    }
+
+    fn subscribed(&self) -> Option<Arc<dyn DeliveryStore>> {
+        self.inner.subscribed()
     }
 
     async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant> {

@@ -2,7 +2,7 @@
 //!
 //! DynamoDB bills every byte read. So a lane's owner reads the waiting rows once per lease, applies
 //! its own writes, and learns of other writes from [`Notice`]s. An occasional reload finds changes
-//! that came without a notice, such as those of an older release.
+//! that came without a notice.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

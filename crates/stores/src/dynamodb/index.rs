@@ -1,6 +1,4 @@
 //! An in-memory index of one lane: the order, due times and holds of its messages, without bodies.
-//!
-//! Sorting waiting messages by due time in the table would hide them from older hosts.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound::{Excluded, Included, Unbounded};

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use sendoff_core::barrier::{KeySource, run_task};
 use sendoff_core::lane::Lane;
 use sendoff_core::publisher::PublishError;
+use sendoff_core::store::delivery::DeliveryStore;
 use sendoff_core::store::{
     Backlog, FetchRequest, FetchResult, LeaseGrant, LeaseRequest, OutboxStore, ProgressCheck,
     PublishResult, RelayHeartbeat, RelayId, Settled,
@@ -103,6 +104,10 @@ pub(super) fn later(time: Timestamp, by: Duration) -> Timestamp {
 impl OutboxStore for DynamoDbStore {
     fn address(&self) -> &str {
         &self.table.address
+    }
+
+    fn subscribed(&self) -> Option<Arc<dyn DeliveryStore>> {
+        None
     }
 
     async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant> {

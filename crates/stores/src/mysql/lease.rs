@@ -45,22 +45,16 @@ pub(super) async fn lease(store: &MySqlStore, request: &LeaseRequest) -> Result<
     }
     let grant = request.apply(&mut lanes, others, now);
 
-    // Relays of other versions may not look at heartbeats, so nothing is written ahead beside them.
-    let is_other_version =
-        |relay: &Row| relay.maybe_text(2).as_deref() != Some(env!("CARGO_PKG_VERSION"));
-    if !relays.rows.iter().any(|relay| time(relay, 1) > now && is_other_version(relay)) {
-        let has_heartbeat = |owner: &str| {
-            if owner == me {
-                grant.relays > others
-            } else {
-                heartbeats.get(owner).is_some_and(|until| *until > now)
-            }
-        };
-
-        for (lane, stored) in lanes.iter_mut().zip(&stored) {
-            if lane.owner.as_deref().is_some_and(has_heartbeat) && lane.epoch == stored.epoch {
-                write_ahead(lane, stored);
-            }
+    let has_heartbeat = |owner: &str| {
+        if owner == me {
+            grant.relays > others
+        } else {
+            heartbeats.get(owner).is_some_and(|until| *until > now)
+        }
+    };
+    for (lane, stored) in lanes.iter_mut().zip(&stored) {
+        if lane.owner.as_deref().is_some_and(has_heartbeat) && lane.epoch == stored.epoch {
+            write_ahead(lane, stored);
         }
     }
 

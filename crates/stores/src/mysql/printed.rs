@@ -5,14 +5,10 @@
 
 use sendoff_core::Result;
 
-use super::schema::{USABLE_FROM, USABLE_WITHOUT_TRIGGER_FROM};
-use super::sql::schema::{self as sql, MIGRATIONS};
-use super::sql::trigger::{self, HAS_INDEX, STAND_IN, TRIGGER, drop_if_exists};
+use super::sql::schema::{self as sql, MIGRATIONS, TRIGGER_VERSION};
+use super::sql::trigger::{self, STAND_IN, TRIGGER, drop_if_exists};
 use crate::printed;
 use crate::schema::checksum;
-
-/// The version that installs the trigger, or the index that takes its place.
-const TRIGGER_VERSION: u32 = 4;
 
 pub(super) fn migrations(has_trigger: bool, from: u32) -> Result<Vec<String>> {
     let versions = (1..).zip(MIGRATIONS).map(|(version, text)| {
@@ -25,7 +21,7 @@ pub(super) fn migrations(has_trigger: bool, from: u32) -> Result<Vec<String>> {
         if version == TRIGGER_VERSION {
             statements.extend(if has_trigger { with_trigger() } else { without_trigger(from) });
         }
-        statements.push(sql::record(version, &checksum(text), &usable_from(version)));
+        statements.push(sql::record(version, &checksum(text)));
         statements
     });
     printed::format("MySQL", &versions.collect::<Vec<_>>(), from)
@@ -49,13 +45,4 @@ fn without_trigger(from: u32) -> Vec<String> {
     // A new database has no trigger, and the account may lack the privilege to drop one.
     statements.extend((from > 0).then(|| drop_if_exists(TRIGGER)));
     statements
-}
-
-/// An expression, so that later versions are the same with and without the trigger.
-fn usable_from(version: u32) -> String {
-    let usable_from = USABLE_FROM.min(version);
-    if version < TRIGGER_VERSION {
-        return usable_from.to_string();
-    }
-    format!("IF(EXISTS ({HAS_INDEX}), {USABLE_WITHOUT_TRIGGER_FROM}, {usable_from})")
 }

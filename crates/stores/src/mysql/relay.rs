@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff_core::inbox::InboxAdmin;
-use sendoff_core::store::delivery::{DeliveryStore, announce};
+use sendoff_core::store::delivery::DeliveryStore;
 use sendoff_core::store::{
     ActionRequest, Backlog, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant,
     LeaseRequest, OpenSender, OutboxStore, ProgressCheck, PublishFailure, PublishResult,
@@ -37,7 +37,6 @@ impl OutboxStore for MySqlStore {
     async fn look(&self, request: &FetchRequest) -> Result<FetchResult> {
         let mut result = fetch::fetch(self, request).await?;
         action::withhold_cancelled(self, &mut result).await?;
-        announce(self.subscribed());
         Ok(result)
     }
 

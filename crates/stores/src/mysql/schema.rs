@@ -21,11 +21,6 @@ use crate::schema::{blocked, checksum, compare, log_blocked, needs_migration};
 /// The time that senders and workers get between attempts to lock their table.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// The oldest version whose programs can use the current schema.
-pub(super) const USABLE_FROM: u32 = 1;
-/// Earlier programs look messages up in the table that the trigger fills.
-pub(super) const USABLE_WITHOUT_TRIGGER_FROM: u32 = 4;
-
 const VERSION_TABLE: &str = "sendoff_schema_version";
 
 pub(super) async fn read(connection: &mut Connection) -> Result<Schema> {
@@ -35,7 +30,7 @@ pub(super) async fn read(connection: &mut Connection) -> Result<Schema> {
     if exists(VERSION_TABLE) {
         applied = connection.rows(sql::VERSIONS.to_owned()).await?;
     }
-    let mut missing: Vec<&str> = sql::created_tables().filter(|name| !exists(name)).collect();
+    let mut missing: Vec<&str> = sql::tables().filter(|name| !exists(name)).collect();
     let trigger = State::read(connection).await?;
     if trigger.breaks_dumps {
         missing.push("a trigger that can be restored from a mysqldump");
@@ -99,7 +94,6 @@ async fn plan(store: &MySqlStore, connection: &mut Connection) -> Result<Option<
 async fn apply(connection: &mut Connection, trigger: &Plan, wait_max: Duration) -> Result<()> {
     trigger.check_privileges(connection).await?;
     connection.command(sql::VERSION_TABLE).await?;
-    let usable_from = if trigger.is_on { USABLE_FROM } else { USABLE_WITHOUT_TRIGGER_FROM };
 
     let deadline = Instant::now() + wait_max;
     connection.command(sql::SHORTEN_LOCK_WAIT).await?;
@@ -115,12 +109,7 @@ async fn apply(connection: &mut Connection, trigger: &Plan, wait_max: Duration) 
         } else {
             run_when_unlocked(connection, text, deadline).await?;
         }
-        run_when_unlocked(
-            connection,
-            &sql::record(version, &checksum(text), &usable_from),
-            deadline,
-        )
-        .await?;
+        run_when_unlocked(connection, &sql::record(version, &checksum(text)), deadline).await?;
     }
 
     connection.command(sql::RESTORE_LOCK_WAIT).await

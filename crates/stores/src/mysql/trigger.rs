@@ -63,7 +63,6 @@ impl State {
 
 /// The statements that lead from the database's state to the wanted one.
 pub(super) struct Plan {
-    pub(super) is_on: bool,
     creates: bool,
     pub(super) statements: Vec<String>,
 }
@@ -78,7 +77,7 @@ impl Plan {
     ) -> Result<Self> {
         let state = State::read(connection).await?;
         if !wanted.unwrap_or(!state.is_off) {
-            return Ok(Self { is_on: false, creates: false, statements: state.turn_off() });
+            return Ok(Self { creates: false, statements: state.turn_off() });
         }
         let creates = if !state.exists {
             state.is_off || !is_complete
@@ -87,7 +86,7 @@ impl Plan {
         } else {
             state.breaks_dumps
         };
-        Ok(Self { is_on: true, creates, statements: state.turn_on(creates) })
+        Ok(Self { creates, statements: state.turn_on(creates) })
     }
 
     pub(super) fn is_empty(&self) -> bool {

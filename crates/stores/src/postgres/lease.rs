@@ -76,14 +76,13 @@ async fn renew_heartbeat(
     }
 
     let keep = Lanes::of(&request.keep);
-    let params: [&(dyn ToSql + Sync); 10] = [
+    let params: [&(dyn ToSql + Sync); 9] = [
         &request.relay.as_str(),
         &micros(request.ttl),
         &keep.lanes,
         &keep.epochs,
         &keep.floors,
         &checkout.schema().lock(sql::LEASE_LOCK),
-        &env!("CARGO_PKG_VERSION"),
         &request.target,
         &(request.ask == Ask::All),
         &FLOOR_LAG_MAX,

@@ -3,8 +3,10 @@
 /// The version that this program needs.
 pub(super) const VERSION: u32 = 17;
 
-/// The oldest schema version whose programs can use [`VERSION`].
-pub(super) const USABLE_FROM: u32 = 2;
+/// The oldest schema version whose programs can use this one.
+pub(super) const fn usable_from(version: u32) -> u32 {
+    if version < 17 { 2 } else { 17 }
+}
 
 /// Every migration is idempotent.
 pub(super) const MIGRATIONS: [(u32, &str); 17] = [
@@ -122,6 +124,7 @@ pub(super) const MIGRATIONS: [(u32, &str); 17] = [
     (
         17,
         concat!(
+            include_str!("migrations/0017_fence.sql"),
             include_str!("migrations/0017_identity.sql"),
             include_str!("migrations/0017_sources.sql"),
             include_str!("migrations/0017_inbox.sql"),
@@ -139,7 +142,6 @@ pub(super) const RELATIONS: &[&str] = &[
     "outbox_pkey",
     "outbox_ready",
     "outbox_waiting",
-    "outbox_blockers",
     "outbox_holders",
     "outbox_stop",
     "outbox_held",
@@ -310,9 +312,8 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "delivery_check_claim",
     "delivery_allow_again",
     "delivery_is_running",
-    "outbox_has_copies",
+    "outbox_has_unconverted_copies",
     "outbox_forget_subscriber",
-    "outbox_refuse_old_relay",
     "barrier_wait_longer",
     "barrier_extend",
     "barrier_report",

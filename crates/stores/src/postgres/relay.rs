@@ -9,7 +9,7 @@ use sendoff_core::barrier::members::renew_for_task;
 use sendoff_core::barrier::run_task;
 use sendoff_core::publisher::PublishError;
 use sendoff_core::store::delivery::BatchCommand;
-use sendoff_core::store::delivery::{DeliveryStore, announce};
+use sendoff_core::store::delivery::DeliveryStore;
 use sendoff_core::store::{
     ActionRequest, Backlog, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant,
     LeaseRequest, OpenSender, OutboxStore, ProgressCheck, PublishFailure, PublishResult, Reading,
@@ -58,7 +58,6 @@ impl OutboxStore for PostgresStore {
         let fetched = Box::pin(pool.bounded(fetch::OPERATION, read)).await;
         let mut result = fetched.inspect_err(|_| self.fetch_state.senders.forget())?;
         let checked = Box::pin(action::withhold_cancelled(pool, &mut result)).await;
-        announce(self.subscribed());
         checked.inspect_err(|_| self.fetch_state.senders.forget()).map(|()| result)
     }
 

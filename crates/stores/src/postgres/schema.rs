@@ -9,7 +9,7 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Row};
 
 use super::error::error_kind;
-use super::migrations::{FUNCTIONS, MIGRATIONS, RELATIONS, TRIGGERS, USABLE_FROM, VERSION, usable};
+use super::migrations::{FUNCTIONS, MIGRATIONS, RELATIONS, TRIGGERS, VERSION, usable, usable_from};
 use super::pool::{Checkout, Pool};
 use super::schema_name::SchemaName;
 use super::sql::{self, ownership};
@@ -135,7 +135,7 @@ async fn migrate_on(
         ask(transaction.client(), &name, sql::SCHEMA_RECORD, &[&number(version), &text]).await?;
     }
     transaction.batch_execute(&repair).await?;
-    let versions: [&(dyn ToSql + Sync); 2] = [&number(VERSION), &number(USABLE_FROM)];
+    let versions: [&(dyn ToSql + Sync); 2] = [&number(VERSION), &number(usable_from(VERSION))];
     ask(transaction.client(), &name, sql::SCHEMA_USABLE, &versions).await?;
     let after = read(transaction.client(), &name).await?;
     transaction.commit().await?;

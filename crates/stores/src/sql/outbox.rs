@@ -85,6 +85,6 @@ pub(crate) fn later(now: i64, by: Duration) -> i64 {
     now.saturating_add(super::time::micros(by))
 }
 
-/// Returns a row if the outbox has subscribers, of this release or of 0.1.3.
+/// Returns a row if the outbox has subscribers. Those whose copies are not converted yet count too.
 pub(crate) const ANY_SUBSCRIBER: &str = "SELECT 1 FROM sendoff_outbox_subscriber WHERE name NOT LIKE '%.%'
-    UNION ALL SELECT 1 FROM sendoff_item WHERE tenant = '$sendoff.subscribers' AND expires_at IS NULL LIMIT 1";
+    UNION ALL SELECT 1 FROM sendoff_item WHERE tenant = '$sendoff.subscribers' AND expires_at IS NULL AND value LIKE '%}' LIMIT 1";

@@ -146,7 +146,8 @@ fn remove_dead_relays(
 
 fn release_and_renew(tx: &Connection, request: &LeaseRequest, until: i64) -> Result<(), Failure> {
     let me = request.relay.as_str();
-    let ahead = if may_write_ahead(tx, request)? { later(until, WRITE_AHEAD) } else { until };
+    // A relay that leaves has no heartbeat that could end its lease.
+    let ahead = if request.ask == Ask::Leave { until } else { later(until, WRITE_AHEAD) };
 
     for lease in request.release.iter().filter(|lease| lease.lane == Lane(0)) {
         tx.prepare_cached(sql::LANE_RELEASE)?.execute((me, lease.epoch, lease.floor))?;
@@ -166,14 +167,6 @@ fn release_and_renew(tx: &Connection, request: &LeaseRequest, until: i64) -> Res
         tx.prepare_cached(sql::LANE_RENEW)?.execute((me, until, ahead))?;
     }
     Ok(())
-}
-
-/// A relay that leaves has no heartbeat, and relays of other versions may not look at one.
-fn may_write_ahead(tx: &Connection, request: &LeaseRequest) -> Result<bool, Failure> {
-    let has_other_version =
-        tx.prepare_cached(sql::HAS_OTHER_VERSION)?.exists([env!("CARGO_PKG_VERSION")])?;
-
-    Ok(request.ask != Ask::Leave && !has_other_version)
 }
 
 fn read_lane(tx: &Connection, file: &DatabaseFile) -> Result<LaneRow, Failure> {

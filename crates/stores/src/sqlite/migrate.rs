@@ -9,8 +9,10 @@ use super::sql;
 use super::worker::Session;
 use crate::schema::{checksum, needs_migration};
 
-/// The oldest schema version whose programs can use [`NEEDED`]. Later changes were only additions.
-pub(super) const USABLE_FROM: u32 = 2;
+/// The oldest schema version whose programs can use this one.
+pub(super) const fn usable_from(version: u32) -> u32 {
+    if version < 13 { 2 } else { 13 }
+}
 
 /// Upgrades the schema. The check and the change share one write transaction, so concurrent
 /// migrations are serialized and all but the first find nothing to do.
@@ -29,7 +31,7 @@ pub(super) fn migrate(session: &Session<'_>) -> Result<Schema, Failure> {
             tx.execute_batch(migration)?;
             tx.execute(sql::VERSION_WRITE, (version, checksum(migration)))?;
         }
-        tx.execute(sql::USABLE_FROM_WRITE, (NEEDED, USABLE_FROM))?;
+        tx.execute(sql::USABLE_FROM_WRITE, (NEEDED, usable_from(NEEDED)))?;
         schema(tx)
     })
 }

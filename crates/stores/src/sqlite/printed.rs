@@ -4,7 +4,7 @@
 
 use sendoff_core::Result;
 
-use super::migrate::USABLE_FROM;
+use super::migrate::usable_from;
 use super::sql;
 use crate::printed;
 use crate::schema::checksum;
@@ -28,7 +28,7 @@ fn statements(version: u32, text: &str) -> Vec<String> {
     };
     statements.push(bind(sql::VERSION_WRITE, &format!("'{}'", checksum(text))));
     if version >= RECORDS_USABLE_FROM {
-        statements.push(bind(sql::USABLE_FROM_WRITE, &USABLE_FROM.min(version).to_string()));
+        statements.push(bind(sql::USABLE_FROM_WRITE, &usable_from(version).to_string()));
     }
     statements
 }

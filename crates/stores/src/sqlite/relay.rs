@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use sendoff_core::inbox::InboxAdmin;
-use sendoff_core::store::delivery::{DeliveryStore, announce};
+use sendoff_core::store::delivery::DeliveryStore;
 use sendoff_core::store::{
     ActionRequest, Backlog, FetchRequest, FetchResult, HeldRequest, LeaseGrant, LeaseRequest,
     OutboxStore, ProgressCheck, PublishFailure, PublishResult, Reading, RelayHeartbeat, RelayId,
@@ -79,7 +79,6 @@ impl OutboxStore for SqliteStore {
         }
         let mut result = seen?;
         action::withhold_cancelled(self, &mut result).await?;
-        announce(self.subscribed());
         Ok(result)
     }
 

@@ -166,6 +166,8 @@ pub(super) const MIGRATIONS: [&str; 13] = [
         include_str!("migrations/0012_batches.sql")
     ),
     concat!(
+        include_str!("migrations/0013_fence.sql"),
+        "\n",
         include_str!("migrations/0013_identity.sql"),
         "\n",
         include_str!("migrations/0013_quarantine.sql"),
@@ -358,8 +360,6 @@ pub(super) const LANE_SHORTEN: &str = "UPDATE sendoff_lane SET lease_until = min
 /// Takes back what was written ahead for relay `?1`.
 pub(super) const LANE_END_WITH_HEARTBEAT: &str =
     concat!("UPDATE sendoff_lane SET lease_until = ", lease_end!(), " WHERE owner = ?1");
-
-pub(super) const HAS_OTHER_VERSION: &str = "SELECT 1 FROM sendoff_relay WHERE version IS NOT ?1";
 
 pub(super) const RELAY_DELETE: &str = "DELETE FROM sendoff_relay WHERE id = ?1";
 

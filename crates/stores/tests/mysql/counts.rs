@@ -35,7 +35,7 @@ async fn doctor_stops_counting_and_says_so() {
 async fn a_pause_is_counted_up_to_the_bound() {
     let park = format!(
         "UPDATE sendoff_outbox SET retry_at = {};
-         INSERT INTO sendoff_blocker SELECT seq, NULL, 'pause:target:main' FROM sendoff_outbox",
+         INSERT INTO sendoff_outbox_blocker SELECT seq, NULL, 'pause:target:main' FROM sendoff_outbox",
         i64::MAX
     );
     let database = filled(&park).await;

@@ -51,7 +51,10 @@ async fn a_blocked_settlement_leaves_no_gap_lock_for_senders() {
     let published = relay.verdict(&relay.row("1").await, PUBLISHED);
     // At REPEATABLE READ, deleting a row that is already gone would lock the end of the table.
     let gone = PublishResult { seq: 1_000, ..published.clone() };
-    database.run("INSERT INTO sendoff_tally SELECT lane, 0 FROM sendoff_lane").await.unwrap();
+    database
+        .run("INSERT INTO sendoff_tally (slot, published) SELECT lane, 0 FROM sendoff_lane")
+        .await
+        .unwrap();
     let mut obstacle = database.transaction().await;
     obstacle.query_drop("SELECT * FROM sendoff_tally FOR UPDATE").await.unwrap();
     let (outbox, id) = (relay.store.outbox(), relay.id.clone());

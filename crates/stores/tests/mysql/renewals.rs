@@ -11,7 +11,7 @@ use super::relay::{LONG, TestRelay, keyed};
 const DIE: &str = "UPDATE sendoff_relay SET lease_until = 1";
 
 async fn lanes(database: &Database) -> Vec<(i64, i64)> {
-    database.query("SELECT lease_until, floor FROM sendoff_lane ORDER BY lane").await
+    database.query("SELECT lease_until, low_watermark FROM sendoff_lane ORDER BY lane").await
 }
 
 async fn is_ahead(database: &Database) -> bool {
@@ -77,15 +77,4 @@ async fn a_row_lock_relay_takes_over_when_the_heartbeat_ends() {
 
     database.run(DIE).await.unwrap();
     assert!(claims.claim(&request).await.unwrap().is_some());
-}
-
-#[tokio::test]
-async fn nothing_is_written_ahead_beside_another_version() {
-    let (database, mut relay) = renewed_once().await;
-    let join = "INSERT INTO sendoff_relay (id, lease_until, started_at, version)
-                SELECT 'old', lease_until, 0, '0.1.2' FROM sendoff_relay";
-    database.run(join).await.unwrap();
-
-    relay.renew().await.unwrap();
-    assert!(!is_ahead(&database).await);
 }

@@ -35,7 +35,7 @@ async fn send_late(database: &Database, target: &MemoryPublisher, floors_rise_in
 async fn a_lane_relay_publishes_it_before_the_keys_next_message() {
     let database = Database::migrated().await.unwrap();
     database.run("ALTER TABLE sendoff_outbox AUTO_INCREMENT = 200").await.unwrap();
-    database.run("UPDATE sendoff_lane SET floor = 100").await.unwrap();
+    database.run("UPDATE sendoff_lane SET low_watermark = 100").await.unwrap();
 
     let target = Arc::new(MemoryPublisher::new());
     let relay = Relay::builder(database.open().await.unwrap().outbox(), target.clone());

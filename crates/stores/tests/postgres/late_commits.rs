@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff_core::memory::MemoryPublisher;
+use sendoff_core::store::delivery::DeliveryStore;
 use sendoff_core::store::{
     Backlog, FetchRequest, FetchResult, LaneCursor, LeaseGrant, LeaseRequest, OpenSender,
     OutboxStore, PublishResult, RelayId, Settled,
@@ -37,6 +38,10 @@ impl OutboxStore for Racing {
             }
         }
         self.store.still_open(ids).await
+    }
+
+    fn subscribed(&self) -> Option<Arc<dyn DeliveryStore>> {
+        None
     }
 
     async fn open_senders(&self, ranges: &[(LaneCursor, i64)]) -> Result<Option<Vec<OpenSender>>> {

@@ -45,7 +45,6 @@ mod inbox;
 mod known_failures;
 mod late_commits;
 mod notifications;
-mod old_relay;
 mod open_senders;
 #[cfg(all(
     feature = "deadpool-postgres-0_14",

@@ -94,15 +94,8 @@ async fn a_row_lock_relay_takes_over_when_the_heartbeat_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_written_ahead_beside_another_version_or_after_leaving() {
+async fn nothing_is_written_ahead_after_leaving() {
     let scene = Scene::new().await;
-    let join = "INSERT INTO sendoff.relay (id, lease_until, version) \
-                VALUES ('old', now() + interval '1 hour', '0.1.1')";
-    scene.client.batch_execute(join).await.unwrap();
-    scene.renew().await;
-    assert!(!scene.is_ahead().await);
-
-    scene.client.batch_execute("DELETE FROM sendoff.relay WHERE id = 'old'").await.unwrap();
     scene.renew().await;
     assert!(scene.is_ahead().await);
     let mut leave = LeaseRequest { ask: Ask::Leave, ..scene.request() };
@@ -114,7 +107,7 @@ async fn nothing_is_written_ahead_beside_another_version_or_after_leaving() {
 #[tokio::test]
 async fn a_renewal_stores_a_low_watermark_that_has_moved_far_or_back() {
     let scene = Scene::new().await;
-    let query = "SELECT floor FROM sendoff.lane WHERE lane = 7";
+    let query = "SELECT low_watermark FROM sendoff.lane WHERE lane = 7";
 
     for (floor, stored) in [(10_000, 0), (10_001, 10_001), (10_000, 10_000)] {
         let mut request = scene.request();

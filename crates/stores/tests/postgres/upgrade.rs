@@ -84,9 +84,6 @@ async fn the_upgrade_gives_way_to_senders_and_rewrites_no_backlog() {
         let rows = number(&client, &format!("SELECT count(*) FROM sendoff.{table}")).await;
         assert_eq!(rows, backlog + 1 + inserted + called, "{table}");
     }
-    let oldest =
-        "SELECT usable_from::bigint FROM sendoff.schema_version ORDER BY version DESC LIMIT 1";
-    assert!(number(&client, oldest).await <= 5, "released relays accept the schema");
 }
 
 #[tokio::test]

@@ -101,16 +101,3 @@ async fn a_relay_that_leaves_takes_back_what_it_wrote_ahead() {
     let extended_by_us = leased.number(EXPIRY) - heartbeat;
     assert!((0..60_000_000).contains(&extended_by_us), "{extended_by_us}");
 }
-
-#[tokio::test]
-async fn nothing_is_written_ahead_beside_another_version() {
-    let leased = Leased::new().await;
-    leased.run(
-        "INSERT INTO sendoff_relay (id, lease_until, started_at, version)
-         SELECT 'old', lease_until, 0, '0.1.2' FROM sendoff_relay",
-    );
-
-    leased.renew(Ask::Share).await;
-
-    assert_eq!(leased.number(EXPIRY), leased.number(HEARTBEAT));
-}

@@ -286,22 +286,6 @@ fn urls_that_may_name_one_queue_or_decode_it_differently_get_a_warning() {
 }
 
 #[test]
-fn a_worker_warns_while_one_of_0_1_6_reads_its_queue() {
-    let folder = Folder::with_store();
-    let url = "redis://127.0.0.1:1?stream=shop&group=shop".to_owned();
-    let queue = Queue::new(String::new(), url, ["redis", "", "shop"]);
-    queue.worker(&folder, "email", "users").stop();
-
-    let report = r#"{"email":{"deliveries":0,"oldest":[],"intake":{"is_reader":true}}}"#;
-    let insert = "INSERT INTO sendoff_outbox_worker (id, seen_at, lease_us, running)
-                  VALUES ('old', unixepoch() * 1000000, 600000000, ?)";
-    folder.database().execute(insert, [report]).unwrap();
-
-    let billing = queue.worker(&folder, "billing", "orders");
-    until("it warns", || billing.relay.err().contains("old_worker_reads_queue"));
-}
-
-#[test]
 fn members_of_a_kafka_group_get_only_the_topics_in_their_own_urls() {
     let kafka = servers::kafka().unwrap();
     let [common, own] = [(); 2].map(|()| kafka.fresh_topic(4, &[]).unwrap());

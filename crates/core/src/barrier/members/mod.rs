@@ -14,7 +14,7 @@
 //!
 //! The write that ends a delivery reports its member: see [`crate::store::delivery::Update`].
 //!
-//! SQL and released clients create a batch as a plain barrier, so no column can say that it is one. A sweep
+//! SQL and the clients create a batch as a plain barrier, so no column can say that it is one. A sweep
 //! renews the barriers that waiting messages name, and a cancellation looks at the first thousand members.
 //!
 //! When a message ends too late to resolve its member, the member keeps that *final outcome*, because the

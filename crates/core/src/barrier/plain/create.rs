@@ -116,7 +116,7 @@ async fn existing<M: Members>(
 }
 
 /// Extends [`Plan::digest`] with the members' groups and whether the list began sealed, which the
-/// header does not show. It is unchanged for a plain list, so that earlier releases recognize it.
+/// header does not show. It is unchanged for a plain list, so that stored digests still match.
 fn list_digest(plan: &Plan) -> String {
     let mut grouped: Vec<_> = plan.members().iter().filter(|one| !one.group.is_empty()).collect();
     if grouped.is_empty() && plan.is_sealed() {

@@ -19,6 +19,7 @@ use crate::message::Message;
 use crate::outbox::Transaction;
 use crate::publisher::PublishError;
 use crate::relay::{Backoff, Relay, RelaySettings};
+use crate::store::delivery::DeliveryStore;
 use crate::store::{
     Backlog, FetchRequest, FetchResult, LeaseGrant, LeaseRequest, OutboxAdmin, OutboxStore,
     PublishResult, RelayId, Settled,
@@ -103,6 +104,10 @@ pub(super) async fn pause(ms: u64) {
 impl OutboxStore for Slow {
     fn address(&self) -> &str {
         self.inner.address()
+    }
+
+    fn subscribed(&self) -> Option<Arc<dyn DeliveryStore>> {
+        self.inner.subscribed()
     }
 
     async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant> {

@@ -10,7 +10,7 @@ use super::line::Line;
 use crate::error::Result;
 use crate::message::{Message, TopicPattern};
 
-/// Precedes the registered patterns of a subscriber with a broker. Relays of any release ignore
+/// Precedes the registered patterns of a subscriber with a broker. Relays ignore
 /// reserved topics, so they give that subscriber no local message.
 const PATTERN_PREFIX: &str = "$sendoff.from.";
 

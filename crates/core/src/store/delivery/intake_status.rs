@@ -37,20 +37,9 @@ pub struct IntakeStatus {
     pub(crate) is_reader: bool,
     /// Each reader's lag covers only its own partitions.
     pub(crate) is_divided: bool,
-    /// False for a worker of 0.1.6. It drops the messages of the queue's other subscribers, and does
-    /// not store its count of drops.
-    pub(crate) shares_queues: bool,
-    /// Why messages are being dropped, if that is probably a mistake.
+    /// How many records in a row had other topics, if that is probably a mistake.
     #[serde(skip)]
-    pub(crate) dropping: Option<Dropping>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Dropping {
-    /// This many records in a row had other topics.
-    Everything(u64),
-    /// A worker of 0.1.6 reads a queue that several subscribers share.
-    ByOldWorker,
+    pub(crate) dropped_in_a_row: Option<u64>,
 }
 
 impl IntakeStatus {
@@ -62,31 +51,19 @@ impl IntakeStatus {
 
     /// Continues a sentence that begins with the subscriber's name.
     pub(super) fn dropping_detail(&self) -> Option<String> {
-        Some(match self.dropping? {
-            Dropping::ByOldWorker => format!(
-                "shares its queue with {}, and a worker of 0.1.6 reads that queue for one subscriber only",
-                self.shared_with.join(", ")
-            ),
-            Dropping::Everything(count) => {
-                let example = self.ignored_topic.as_ref().map(|topic| format!(", such as {topic}"));
-                format!(
-                    "drops all that it reads: the last {} had other topics{}",
-                    counted(count, "message"),
-                    example.unwrap_or_default()
-                )
-            }
-        })
+        let count = counted(self.dropped_in_a_row?, "message");
+        let example = self.ignored_topic.as_ref().map(|topic| format!(", such as {topic}"));
+
+        Some(format!(
+            "drops all that it reads: the last {count} had other topics{}",
+            example.unwrap_or_default()
+        ))
     }
 
     pub(super) fn dropping_advice(&self) -> Option<&'static str> {
-        Some(match self.dropping? {
-            Dropping::ByOldWorker => {
-                "stop or upgrade the workers of 0.1.6, which drop the other subscribers' messages"
-            }
-            Dropping::Everything(_) => {
-                "correct its topics, or the queue's name; if another database reads this queue too, \
-                 give each its own queue or group"
-            }
+        self.dropped_in_a_row.map(|_| {
+            "correct its topics, or the queue's name; if another database reads this queue too, \
+             give each its own queue or group"
         })
     }
 }

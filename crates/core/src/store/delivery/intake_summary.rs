@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::admin::Snapshot;
-use super::intake_status::{Dropping, IntakeStatus};
+use super::intake_status::IntakeStatus;
 use super::record_counts::RecordTotals;
 
 /// Lets the first records that a new subscriber takes arrive after some that it does not take.
@@ -37,25 +37,17 @@ impl IntakeStatus {
         let lag = if is_divided { lags.sum() } else { own_lag.or(lags.flatten().max()) };
 
         let totals = RecordTotals::of(snapshot, subscriber);
-        let old_reports = own.iter().filter(|report| !report.shares_queues);
-        let unstored: u64 = old_reports.map(|report| report.ignored).sum();
 
         // If no live worker has dropped a record, a deploy may have corrected the topics.
         let ignored_topic = all.iter().find_map(|report| report.ignored_topic.clone());
         let is_shared = sharers.len() > 1;
-        let has_old_reader = readers.iter().any(|report| !report.shares_queues);
-        let dropping = if is_shared && has_old_reader {
-            Some(Dropping::ByOldWorker)
-        } else if ignored_topic.is_some() && drops_everything(&totals, has_handled, is_shared) {
-            Some(Dropping::Everything(totals.ignored_in_a_row))
-        } else {
-            None
-        };
+        let is_dropping =
+            ignored_topic.is_some() && drops_everything(&totals, has_handled, is_shared);
 
         let others = sharers.iter().filter(|name| **name != subscriber);
         Some(Self {
             lag,
-            ignored: totals.counts.ignored + unstored,
+            ignored: totals.counts.ignored,
             ignored_topic,
             duplicates: totals.counts.duplicates,
             deleted: all.iter().map(|report| report.deleted).sum(),
@@ -64,7 +56,7 @@ impl IntakeStatus {
             is_full: deciding.iter().any(|report| report.is_full),
             full_subscriber: deciding.iter().find_map(|report| report.full_subscriber.clone()),
             shared_with: others.map(ToString::to_string).collect(),
-            dropping,
+            dropped_in_a_row: is_dropping.then_some(totals.ignored_in_a_row),
             ..first.clone()
         })
     }

@@ -45,7 +45,6 @@ mod status;
 mod subscriber_state;
 mod subscribers;
 mod totals;
-mod wrapped;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -112,8 +111,6 @@ pub use subscriber_state::SubscriberState;
 pub(crate) use subscribers::NO_SUBSCRIBER;
 pub use subscribers::{NewDelivery, Subscribers};
 pub(crate) use totals::Totals;
-pub use wrapped::announce;
-pub(crate) use wrapped::announced;
 
 use crate::error::{Error, Result};
 
@@ -203,7 +200,7 @@ pub trait DeliveryStore: MemberStore + SubscriberAdmin + fmt::Debug + 'static {
     async fn peers(&self) -> Result<Peers> {
         let mut peers = Peers::default();
         for (id, running) in self.snapshot(1).await?.workers {
-            peers.add_worker(id, running);
+            peers.workers.insert(id, running.into_keys().collect());
         }
         Ok(peers)
     }

@@ -4,8 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::Subscribers;
-use super::activity::Running;
-use super::intake_status::IntakeStatus;
 use crate::store::LiveRelay;
 
 /// The result of [`super::DeliveryStore::peers`]. Start from the default.
@@ -14,7 +12,7 @@ use crate::store::LiveRelay;
 pub struct Peers {
     /// The subscribers of each live worker, by the worker's id.
     pub workers: BTreeMap<String, BTreeSet<String>>,
-    /// The id, version and target of each live relay. With `None`, the worker asks the outbox for them.
+    /// The id and target of each live relay. With `None`, the worker asks the outbox for them.
     pub relays: Option<Vec<LiveRelay>>,
     /// Whether a request to abort a message is pending. Asking here saves an idle worker a query.
     #[doc(hidden)]
@@ -25,18 +23,4 @@ pub struct Peers {
     /// How long ago each pair of subscriber and topic in `registry` was last registered.
     #[doc(hidden)]
     pub registered_ago: BTreeMap<(String, String), Duration>,
-    /// Each live worker's report for each of its subscribers with a broker.
-    pub(crate) intakes: Vec<(String, IntakeStatus)>,
-}
-
-impl Peers {
-    /// Adds a live worker with its last report.
-    #[doc(hidden)]
-    pub fn add_worker(&mut self, id: String, report: BTreeMap<String, Running>) {
-        self.workers.insert(id, report.keys().cloned().collect());
-
-        for (subscriber, running) in report {
-            self.intakes.extend(running.intake.map(|intake| (subscriber, intake)));
-        }
-    }
 }

@@ -20,7 +20,7 @@ pub(crate) struct Queue<'a> {
 /// What a queue's deliveries wait for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum QueueKind {
-    /// They wait for their first turn. Workers up to 0.1.5 also put retries here.
+    /// They wait for their first turn.
     Main,
     /// They were claimed for their first turn, but did not start in time. They go before the main queue.
     Returned,
@@ -30,7 +30,7 @@ pub(crate) enum QueueKind {
     Window,
     /// They wait for the end of an operator's pause, which may have ended already.
     Paused(PauseScope),
-    /// Like `Paused`, for those that have had a turn. Workers up to 0.1.6 move these to `Paused`.
+    /// Like `Paused`, for those that have had a turn.
     PausedRetry(PauseScope),
     /// Their handlers asked that the whole subscriber wait until this queue is due.
     Throttled { until_ms: u64 },

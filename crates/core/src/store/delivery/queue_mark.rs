@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use super::broker_queue::BrokerQueue;
 use crate::message::TopicPattern;
 
-/// Begins a mark that is stored as one of its subscriber's topics. Relays of any release ignore reserved topics.
+/// Begins a mark that is stored as one of its subscriber's topics. Relays ignore reserved topics.
 const PREFIX: &str = "$sendoff.queue.";
 /// More would not fit in a topic.
 const SERVERS_MAX: usize = 20;

@@ -393,7 +393,7 @@ impl SubscriberStatus {
             SubscriberState::Failing
         } else if self.intake.as_ref().is_some_and(|intake| intake.error.is_some()) {
             SubscriberState::NotReading
-        } else if self.intake.as_ref().is_some_and(|intake| intake.dropping.is_some()) {
+        } else if self.intake.as_ref().is_some_and(|intake| intake.dropped_in_a_row.is_some()) {
             SubscriberState::Dropping
         } else if self.intake.as_ref().is_some_and(|intake| intake.is_full) {
             SubscriberState::Full

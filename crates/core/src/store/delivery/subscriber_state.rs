@@ -31,7 +31,7 @@ pub enum SubscriberState {
     NotReading,
     /// It has stopped reading from its broker, because its backlog is at the limit.
     Full,
-    /// It drops all that it reads from its broker, or an older worker drops its messages.
+    /// It drops all that it reads from its broker.
     Dropping,
     /// A failed message has held up the later messages of its key for a minute.
     KeyBlocked,

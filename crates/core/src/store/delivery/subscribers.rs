@@ -25,7 +25,7 @@ pub(crate) const NO_SUBSCRIBER: &str = "no subscriber or target takes this topic
 pub struct Subscribers {
     /// By name.
     pub topics: BTreeMap<String, Vec<TopicPattern>>,
-    /// A worker of 0.1.3 has run since its copies were last converted. Relays then publish nothing.
+    /// The outbox may have copies that 0.1.3 stored. Relays publish nothing until a worker has converted them.
     pub has_copies: bool,
     /// By name, when each topic was registered, if the store has recorded that.
     pub(crate) added_at: BTreeMap<String, BTreeMap<String, Timestamp>>,

@@ -6,14 +6,14 @@ use crate::backend::Store;
 use crate::barrier::members::{self, Released, Removal};
 use crate::error::Result;
 use crate::store::delivery::Subscribers;
-use crate::worker::upkeep::upgrade;
+use crate::worker::upkeep::copies;
 
 /// Lists a store's subscribers.
 ///
 /// # Errors
 /// Database errors, or [`crate::ErrorKind::Invalid`] if the store does not support workers.
 pub async fn subscribers(store: &Store) -> Result<Subscribers> {
-    upgrade::all_subscribers(store).await
+    copies::all_subscribers(store).await
 }
 
 /// Stops making deliveries for a subscriber, and returns whether it existed. Its waiting deliveries
@@ -48,7 +48,9 @@ pub async fn remove_subscriber_with(
         schedules.remove_schedule(name).await?;
     }
 
-    upgrade::unregister(store, name).await?;
+    if removed.has_copies {
+        copies::unregister(store, name).await?;
+    }
     removed.topics.values_mut().for_each(Vec::clear);
     deliveries.register(&removed, Duration::ZERO).await?;
 

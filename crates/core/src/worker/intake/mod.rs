@@ -7,9 +7,8 @@
 //! message for every registered subscriber of the queue that takes its topic.
 //!
 //! Returning another subscriber's message to the broker would spend its deliveries and break its order, and
-//! overlapping topics could not work at all. A reader needs the lease of each subscriber, which also keeps
-//! out the readers of 0.1.6. On Kafka, members of a group may read different topics, so all of them read
-//! and the broker divides the partitions.
+//! overlapping topics could not work at all. A reader needs the lease of each subscriber. On Kafka, members
+//! of a group may read different topics, so all of them read and the broker divides the partitions.
 
 mod gate;
 mod own_records;

@@ -1,6 +1,6 @@
 //! Leaves a trace of each record that does not become a delivery: a stored count, and a log event.
 //!
-//! A duplicate leaves no outcome. Released clients read the outcome `duplicate` as `handled`, which would
+//! A duplicate leaves no outcome. Clients read the outcome `duplicate` as `handled`, which would
 //! be wrong for a message that was discarded or superseded. A record with another topic is only counted,
 //! because such records can be most of a stream.
 

@@ -44,7 +44,7 @@ impl<'a> NewerSearch<'a> {
         Self { store, by_subscriber_and_key: HashMap::new() }
     }
 
-    /// Whether a quarantined delivery may have been overtaken. Workers of 0.1.5, and those without `latest`,
+    /// Whether a quarantined delivery may have been overtaken. Workers without `latest`
     /// do not mark what they overtake. Only their outcomes show it.
     pub(in crate::worker) async fn may_be_overtaken(&mut self, row: &DeliveryRow) -> Result<bool> {
         if !matches!(row.turn(), Turn::OutOfLine(_)) {

@@ -4,8 +4,7 @@
 //! another old replica may then quarantine it again. That replica goes too, so a new one gets the last try.
 //!
 //! A requeue only at a worker's start would miss what the last old replica quarantines after the last new
-//! one has started. So the failure records its worker, as an extra key in the delivery's `failures`, which
-//! earlier releases ignore.
+//! one has started. So the failure records its worker, as an extra key in the delivery's `failures`.
 
 use std::collections::BTreeSet;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::store::delivery::{IntakeStatus, Subscribers};
+use crate::store::delivery::Subscribers;
 use crate::worker::intake_state::Intake;
 
 #[derive(Default)]
@@ -32,35 +32,5 @@ impl QueueWarnings {
                 tracing::warn!(event = "queue_urls_differ", subscriber, other, "{problem}");
             }
         }
-    }
-}
-
-/// `reports` has each live worker's report for each of its subscribers with a broker.
-pub(super) fn warn_of_old_readers(
-    intake: &Intake,
-    registry: &Subscribers,
-    reports: &[(String, IntakeStatus)],
-) {
-    let sharers = intake.sharers().all;
-
-    let is_on_queue = |name: &str, report: &IntakeStatus| {
-        if name == intake.name() || registry.queue_marks().any(|(other, _)| other == name) {
-            return sharers.len() > 1 && sharers.contains(name);
-        }
-        // Only workers of 0.1.6 have run that subscriber, and they do not register their queues.
-        intake.names_its_queue() && report.broker == intake.subscription.address()
-    };
-    let old_reader = reports.iter().find(|(name, report)| {
-        report.is_reader && !report.shares_queues && is_on_queue(name, report)
-    });
-
-    if let Some((other, _)) = old_reader {
-        tracing::warn!(
-            event = "old_worker_reads_queue",
-            subscriber = intake.name(),
-            other,
-            "a worker of 0.1.6 reads from this broker, and drops the messages of other subscribers \
-             that name the same queue or group; stop or upgrade it"
-        );
     }
 }

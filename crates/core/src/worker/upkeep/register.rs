@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::upgrade;
 use crate::error::Result;
 use crate::message::TopicPattern;
 use crate::relay::subscribers::listing;
@@ -13,8 +12,6 @@ use crate::worker::ticks::Ticker;
 
 pub(in crate::worker) async fn at_start(setup: &Setup) -> Result<()> {
     let relays = setup.live_relays().await?;
-    upgrade::refuse_old_relays(&relays)?;
-
     let mut registry = setup.deliveries.subscribers().await?;
     guess_relays(setup, &relays, &mut registry).await?;
     keep_published_topics(setup, &registry).await?;
@@ -23,7 +20,7 @@ pub(in crate::worker) async fn at_start(setup: &Setup) -> Result<()> {
     if let Some(mut ticker) = Ticker::new(setup) {
         ticker.check().await?;
     }
-    upgrade::register(setup).await
+    Ok(())
 }
 
 /// Also forgets the subscribers' other topics, if no worker has renewed those within `keep`.
@@ -70,7 +67,7 @@ fn registration(setup: &Setup) -> Subscribers {
 
 /// Whether the relay runs outside a worker.
 fn is_plain(relay: &LiveRelay) -> bool {
-    !relay.id.ends_with(RelayId::WORKER_SUFFIX) && !upgrade::is_old_worker(relay)
+    !relay.id.ends_with(RelayId::WORKER_SUFFIX)
 }
 
 /// Lists a relay that is idle, and so has not noticed the subscribers yet. The relay corrects the guess later.

@@ -11,8 +11,6 @@ const RELAYING_WORKERS: usize = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
-    /// Workers of 0.1.3 have the lanes.
-    Waiting,
     /// This worker has no target, so it leaves the lanes to the relays that have one.
     Yielding,
     /// Enough other workers run a relay.

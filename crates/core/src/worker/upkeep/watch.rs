@@ -8,10 +8,9 @@ use futures_util::future::OptionFuture;
 use tokio::time::{Instant, sleep};
 
 use super::aborts::AbortSweep;
-use super::queue_warnings::{QueueWarnings, warn_of_old_readers};
-use super::register;
+use super::queue_warnings::QueueWarnings;
 use super::role::Role;
-use super::upgrade::Upgrade;
+use super::{copies, register};
 use crate::barrier::members::backoffs::BackoffSweep;
 use crate::barrier::members::undelivered::Sweep;
 use crate::error::Result;
@@ -44,7 +43,6 @@ pub(super) struct Watch<'a> {
     up_since: Instant,
     /// Another relay may have been quarantining a message during the first requeue, so a second one follows.
     owes_requeue: bool,
-    upgrade: Upgrade,
     members: Sweep,
     backoffs: BackoffSweep,
     aborts: AbortSweep,
@@ -63,7 +61,6 @@ impl<'a> Watch<'a> {
             next_renewal: Instant::now(),
             up_since: Instant::now(),
             owes_requeue: false,
-            upgrade: Upgrade::default(),
             members: Sweep::default(),
             backoffs: BackoffSweep::default(),
             aborts: AbortSweep::default(),
@@ -122,9 +119,9 @@ impl<'a> Watch<'a> {
             None => setup.live_relays().await?,
         };
         self.count_replicas(&peers);
-        self.check_queues(&registry, &peers, is_due);
-        if self.upgrade.must_wait(setup, &relays, &registry).await? {
-            return Ok(Role::Waiting);
+        self.check_queues(&registry, is_due);
+        if registry.has_copies {
+            copies::convert(setup).await?;
         }
         register::guess_relays(setup, &relays, &mut registry).await?;
         let role = Role::among(&relays, setup, &registry);
@@ -132,14 +129,13 @@ impl<'a> Watch<'a> {
             .await?;
         self.expiry.step(setup).await.unwrap_or_else(|error| setup.store_failed(error));
 
-        // The workers that run a relay may be of an earlier release, so one that stands by looks now and then.
-        if peers.has_aborts
-            && (role != Role::StandingBy || is_due)
-            && let Err(error) = self.aborts.step(setup, &registry).await
-        {
-            setup.store_failed(error);
-        }
         if role != Role::StandingBy {
+            if peers.has_aborts
+                && let Err(error) = self.aborts.step(setup, &registry).await
+            {
+                setup.store_failed(error);
+            }
+
             // The search may still find a subscriber for the members.
             if !self.unwanted.is_searching() {
                 self.members
@@ -170,19 +166,17 @@ impl<'a> Watch<'a> {
             register::renew(self.setup, keep).await?;
         }
 
-        self.upgrade.renew(self.setup).await?;
         self.next_renewal = Instant::now() + REGISTER_EVERY;
         Ok(must_write)
     }
 
     /// Tells the intakes who shares their queues.
-    fn check_queues(&mut self, registry: &Subscribers, peers: &Peers, is_due: bool) {
+    fn check_queues(&mut self, registry: &Subscribers, is_due: bool) {
         for intake in &self.setup.intakes {
             intake.find_sharers(registry);
 
             if is_due {
                 self.queue_warnings.compare_urls(intake, registry);
-                warn_of_old_readers(intake, registry, &peers.intakes);
             }
         }
     }

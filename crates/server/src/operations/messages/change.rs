@@ -36,10 +36,6 @@ pub async fn apply(admin: &dyn OutboxAdmin, selected: Selected, wait: Duration) 
     let with = |outcome| messages.iter().filter(move |message| message.outcome == Some(outcome));
     result.seqs = with(ActionOutcome::InFlight).map(|message| message.seq).collect();
     result.in_flight = result.seqs.len() as u64;
-    if result.in_flight > 0 && has_other_version(admin).await {
-        result.warning =
-            Some("a relay runs another version; if it is older, upgrade or stop it first");
-    }
     result.skipped += result.matched - result.changed - result.in_flight;
     messages.append(&mut result.messages);
     messages.sort_by_key(|message| match message.outcome {
@@ -49,12 +45,6 @@ pub async fn apply(admin: &dyn OutboxAdmin, selected: Selected, wait: Duration) 
     });
     messages.truncate(Changed::NAMED_MAX);
     Ok(Changed { messages, ..result })
-}
-
-/// Relays of earlier releases ignore requests, so repeating the action would not help.
-async fn has_other_version(admin: &dyn OutboxAdmin) -> bool {
-    let relays = admin.activity().await.ok().and_then(|activity| activity.relays);
-    relays.iter().flatten().any(|relay| relay.version.as_deref() != Some(env!("CARGO_PKG_VERSION")))
 }
 
 /// Acts on the messages that have no outcome yet, or are in flight.

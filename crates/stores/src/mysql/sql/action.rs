@@ -48,7 +48,7 @@ pub(in crate::mysql) fn rows(seqs: &[i64]) -> String {
                  WHEN o.retry_at IS NULL AND o.due_at > {NOW} THEN 'due_later' ELSE 'ready' END,
             {IS_INTERNAL}, l.owner IS NOT NULL AND NOT (o.retry_at <=> {NEVER})
            FROM {BY_SEQ} LEFT JOIN sendoff_lane l ON l.lane = o.lane
-           LEFT JOIN sendoff_blocker b FORCE INDEX (PRIMARY) ON b.seq = o.seq
+           LEFT JOIN sendoff_outbox_blocker b FORCE INDEX (PRIMARY) ON b.seq = o.seq
           WHERE o.seq IN ({})",
         list(seqs)
     )
@@ -89,7 +89,7 @@ fn hasten(seqs: &[i64]) -> String {
     format!(
         "UPDATE {BY_SEQ} SET retry_at = IF(retry_at IS NULL, NULL, {NOW}), due_at = LEAST(due_at, {NOW})
           WHERE seq IN ({seqs});
-         UPDATE sendoff_blocker FORCE INDEX (PRIMARY) SET mark = NULL WHERE seq IN ({seqs})"
+         UPDATE sendoff_outbox_blocker FORCE INDEX (PRIMARY) SET mark = NULL WHERE seq IN ({seqs})"
     )
 }
 

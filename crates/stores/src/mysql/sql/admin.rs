@@ -17,7 +17,7 @@ fn status(names: &str, sent_at: &str) -> String {
          o.size - COALESCE(LENGTH(o.headers), 0), o.due_at, o.due_at > {NOW}, o.retry_at,
          o.attempts, o.last_error, o.held, o.quarantined_at, IF(o.held, ({}), NULL),
          (SELECT l.owner FROM sendoff_lane l WHERE l.lane = o.lane AND {is_leased}),
-         (SELECT {IS_PAUSED} FROM sendoff_blocker b WHERE b.seq = o.seq AND o.retry_at = {NEVER}),
+         (SELECT {IS_PAUSED} FROM sendoff_outbox_blocker b WHERE b.seq = o.seq AND o.retry_at = {NEVER}),
          o.quarantine_reason",
         blocker_of_outer("id"),
         is_leased = super::lease::is_leased(),
@@ -58,7 +58,7 @@ pub(in crate::mysql) fn bodies(seqs: &[i64], bytes_max: u32) -> String {
 /// `has_headers` the headers.
 pub(in crate::mysql) fn describe(seqs: impl Iterator<Item = i64>, has_headers: bool) -> String {
     format!(
-        "SELECT {}, (SELECT b.key_hash FROM sendoff_blocker b WHERE b.seq = o.seq), {}
+        "SELECT {}, (SELECT b.key_hash FROM sendoff_outbox_blocker b WHERE b.seq = o.seq), {}
            FROM {BY_SEQ} WHERE o.seq IN ({}) ORDER BY o.seq",
         status("o", "created_at"),
         if has_headers { "o.headers" } else { "NULL" },
@@ -112,7 +112,7 @@ pub(in crate::mysql) fn requeue(seqs: &[i64]) -> String {
     let seqs = list(seqs);
     format!(
         "SET @now = {NOW};
-         INSERT IGNORE INTO sendoff_blocker (seq, key_hash) SELECT o.seq, {} FROM {BY_SEQ}
+         INSERT IGNORE INTO sendoff_outbox_blocker (seq, key_hash) SELECT o.seq, {} FROM {BY_SEQ}
           WHERE o.seq IN ({seqs}) AND quarantine_reason = 'operator' AND COALESCE(due_at, 0) <= @now;
          UPDATE {BY_SEQ}
             SET retry_at = IF(due_at > @now AND quarantine_reason = 'operator', NULL, @now),

@@ -9,7 +9,7 @@ use crate::sql::browse::{Index, Scan};
 
 pub(in crate::mysql) const LANES: u32 = 64;
 
-const BY_MARK: &str = "sendoff_blocker FORCE INDEX (by_mark)";
+const BY_MARK: &str = "sendoff_outbox_blocker FORCE INDEX (by_mark)";
 
 /// The run, number, name and seq of the next rows of an index. `@now` is the time.
 fn entries(index: Index, after: &MessageCursor, limit: u32) -> String {
@@ -65,7 +65,7 @@ pub(in crate::mysql) fn scan(scan: &Scan<'_>) -> String {
         value.map(|value| format!("AND {column} = {}", Literal(value))).unwrap_or_default()
     };
     let listed_before = if index == Index::NonBlocking {
-        "WHEN o.retry_at IS NULL OR EXISTS (SELECT 1 FROM sendoff_blocker b WHERE b.seq = o.seq)
+        "WHEN o.retry_at IS NULL OR EXISTS (SELECT 1 FROM sendoff_outbox_blocker b WHERE b.seq = o.seq)
            OR EXISTS (SELECT 1 FROM sendoff_failure f WHERE f.seq = o.seq) THEN NULL"
     } else {
         ""
@@ -76,7 +76,7 @@ pub(in crate::mysql) fn scan(scan: &Scan<'_>) -> String {
             SELECT e.seq, e.number, e.name,
                    ROW_NUMBER() OVER (PARTITION BY e.run ORDER BY e.name, e.number, e.seq) AS n,
                    CASE WHEN o.state = 'parked' THEN IF(
-                            (SELECT {IS_PAUSED} FROM sendoff_blocker b WHERE b.seq = o.seq),
+                            (SELECT {IS_PAUSED} FROM sendoff_outbox_blocker b WHERE b.seq = o.seq),
                             'paused', 'postponed')
                         {listed_before}
                         WHEN o.state <> 'waiting' THEN o.state
@@ -101,7 +101,7 @@ pub(in crate::mysql) fn scan(scan: &Scan<'_>) -> String {
 pub(in crate::mysql) fn extras(seq: i64) -> String {
     format!(
         "SELECT o.quarantined_at,
-                (SELECT b.mark FROM sendoff_blocker b WHERE b.seq = o.seq AND o.retry_at = {NEVER}),
+                (SELECT b.mark FROM sendoff_outbox_blocker b WHERE b.seq = o.seq AND o.retry_at = {NEVER}),
                 ({}), LEFT(o.headers, {}), h.failures, h.last_response
            FROM {BY_SEQ} LEFT JOIN sendoff_failure h ON h.seq = o.seq WHERE o.seq = {seq}",
         blocker_of_outer("seq"),

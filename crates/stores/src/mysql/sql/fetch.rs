@@ -39,7 +39,7 @@ pub(in crate::mysql) fn open(is_global: bool, idle_max: Duration, lock_wait: Dur
     format!(
         "SET @allocated = {ALLOCATED}, @now = {NOW};
          SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; {} READ ONLY, WITH CONSISTENT SNAPSHOT;
-         SELECT @now, @allocated, EXISTS (SELECT 1 FROM sendoff_blocker), ({}),
+         SELECT @now, @allocated, EXISTS (SELECT 1 FROM sendoff_outbox_blocker), ({}),
                 EXISTS (SELECT 1 FROM sendoff_outbox_subscriber)",
         begin(idle_max, lock_wait),
         if is_global { FIRST_RETRYING_BLOCKER } else { "NULL" },
@@ -105,7 +105,7 @@ pub(in crate::mysql) fn lane_heads(
 /// Whole rows in seq order, each with whether it is a blocker and whether it is blocked.
 pub(in crate::mysql) fn load(seqs: impl Iterator<Item = i64>, has_blockers: bool) -> String {
     let blockers = if has_blockers {
-        let own = "SELECT b.seq FROM sendoff_blocker b WHERE b.seq = o.seq";
+        let own = "SELECT b.seq FROM sendoff_outbox_blocker b WHERE b.seq = o.seq";
         format!(", ({own}), ({})", blocker_of_outer("seq"))
     } else {
         String::new()
@@ -177,7 +177,7 @@ pub(in crate::mysql) fn is_idle(lanes: &[LaneCursor], within: i64) -> String {
          SELECT {is_near} AND @allocated >= {}
             AND NOT EXISTS (SELECT 1 FROM sendoff_pause)
             AND NOT EXISTS (SELECT 1 FROM sendoff_action_request WHERE expires_at > {NOW})
-            AND NOT EXISTS (SELECT 1 FROM sendoff_blocker WHERE mark IS NOT NULL)
+            AND NOT EXISTS (SELECT 1 FROM sendoff_outbox_blocker WHERE mark IS NOT NULL)
             AND NOT EXISTS (SELECT 1 FROM {BY_STATE}
                 WHERE state = 'waiting' AND place <= @soon AND lane IN ({numbers}))
             AND NOT EXISTS (SELECT 1 FROM {BY_SEQ}

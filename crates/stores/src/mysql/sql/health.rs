@@ -39,7 +39,7 @@ pub(in crate::mysql) fn backlog(limit: u32) -> String {
                    ORDER BY place, seq LIMIT {limit})
                  UNION ALL
                  SELECT {columns} FROM (
-                    SELECT seq FROM sendoff_blocker FORCE INDEX (by_mark)
+                    SELECT seq FROM sendoff_outbox_blocker FORCE INDEX (by_mark)
                      WHERE mark IS NULL OR mark >= 'target:' LIMIT {limit}) b
                    STRAIGHT_JOIN {BY_SEQ} ON o.seq = b.seq
                   WHERE o.state IN ('waiting', 'parked') AND o.retry_at > @now) due",
@@ -85,7 +85,7 @@ pub(in crate::mysql) fn cluster() -> String {
         "SELECT ({PUBLISHED}), COUNT(*), SUM(l.owner IS NOT NULL AND {}),
                 (SELECT COUNT(*) FROM sendoff_relay r WHERE r.lease_until > {NOW}),
                 EXISTS (SELECT 1 FROM sendoff_pause),
-                {NOW} - (SELECT MAX(published_at) FROM sendoff_progress) FROM sendoff_lane l",
+                {NOW} - (SELECT MAX(published_at) FROM sendoff_tally) FROM sendoff_lane l",
         super::lease::is_leased()
     )
 }
@@ -106,7 +106,7 @@ pub(in crate::mysql) fn first_due() -> String {
         "SELECT MIN(first) FROM (({FIRST_READY})
              UNION ALL (SELECT o.seq FROM {BY_STATE} WHERE state = 'waiting' AND place <= {NOW} ORDER BY place, seq LIMIT 256)
              UNION ALL SELECT o.seq FROM (
-                SELECT seq FROM sendoff_blocker FORCE INDEX (by_mark) WHERE mark IS NULL OR mark >= 'target:' LIMIT 256) b
+                SELECT seq FROM sendoff_outbox_blocker FORCE INDEX (by_mark) WHERE mark IS NULL OR mark >= 'target:' LIMIT 256) b
                 STRAIGHT_JOIN {BY_SEQ} ON o.seq = b.seq WHERE o.state IN ('waiting', 'parked')) due"
     )
 }

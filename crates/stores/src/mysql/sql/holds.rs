@@ -8,13 +8,13 @@ use super::{BY_SEQ, BY_STATE, Literal, NOW, list};
 pub(super) const KEY_HASH: &str = "CAST(CONV(LEFT(SHA2(o.`key`, 256), 15), 16, 10) AS SIGNED)";
 
 /// Blockers as `b`, with their messages as `f`. A stale entry's seq may have been issued again.
-pub(super) const BLOCKERS: &str = "sendoff_blocker b FORCE INDEX (by_key)
+pub(super) const BLOCKERS: &str = "sendoff_outbox_blocker b FORCE INDEX (by_key)
     STRAIGHT_JOIN sendoff_outbox f FORCE INDEX (PRIMARY) ON f.seq = b.seq
         AND CAST(CONV(LEFT(SHA2(f.`key`, 256), 15), 16, 10) AS SIGNED) = b.key_hash";
 
 /// The seq that everything waits for under `hold = all`.
 pub(super) const FIRST_RETRYING_BLOCKER: &str = "SELECT b.seq
-    FROM sendoff_blocker b FORCE INDEX (PRIMARY)
+    FROM sendoff_outbox_blocker b FORCE INDEX (PRIMARY)
     STRAIGHT_JOIN sendoff_outbox f FORCE INDEX (PRIMARY) ON f.seq = b.seq
     WHERE f.state IN ('waiting', 'parked') AND f.retry_at IS NOT NULL ORDER BY b.seq LIMIT 1";
 
@@ -32,7 +32,7 @@ pub(super) fn blocker_of_outer(column: &str) -> String {
 pub(in crate::mysql) fn block(seqs: &[i64], mark: Option<&str>) -> String {
     let mark = mark.map_or_else(|| "NULL".to_owned(), |mark| Literal(mark).to_string());
     format!(
-        "INSERT INTO sendoff_blocker (seq, key_hash, mark)
+        "INSERT INTO sendoff_outbox_blocker (seq, key_hash, mark)
          SELECT o.seq, {KEY_HASH}, {mark} FROM {BY_SEQ}
           WHERE o.seq IN ({}) AND o.quarantined_at IS NULL
          ON DUPLICATE KEY UPDATE key_hash = {KEY_HASH}, mark = {mark}",
@@ -43,14 +43,17 @@ pub(in crate::mysql) fn block(seqs: &[i64], mark: Option<&str>) -> String {
 /// The seqs and key hashes of the blockers among these rows, and whether each row still exists.
 pub(in crate::mysql) fn blockers_among(seqs: impl Iterator<Item = i64>) -> String {
     format!(
-        "SELECT b.seq, b.key_hash, o.seq FROM sendoff_blocker b FORCE INDEX (PRIMARY)
+        "SELECT b.seq, b.key_hash, o.seq FROM sendoff_outbox_blocker b FORCE INDEX (PRIMARY)
            LEFT JOIN {BY_SEQ} ON o.seq = b.seq WHERE b.seq IN ({})",
         list(seqs)
     )
 }
 
 pub(in crate::mysql) fn unblock(seqs: impl Iterator<Item = i64>) -> String {
-    format!("DELETE b FROM sendoff_blocker b FORCE INDEX (PRIMARY) WHERE seq IN ({})", list(seqs))
+    format!(
+        "DELETE b FROM sendoff_outbox_blocker b FORCE INDEX (PRIMARY) WHERE seq IN ({})",
+        list(seqs)
+    )
 }
 
 /// The seqs with these keys among a lane's next `limit` ready rows. No index has them by key.
@@ -123,7 +126,9 @@ pub(in crate::mysql) fn count_unblocked(hash: i64, first: Option<i64>) -> String
 }
 
 pub(in crate::mysql) fn lower_floor(lane: u16, seq: i64) -> String {
-    format!("UPDATE sendoff_lane SET floor = LEAST(floor, {seq}) WHERE lane = {lane}")
+    format!(
+        "UPDATE sendoff_lane SET low_watermark = LEAST(low_watermark, {seq}) WHERE lane = {lane}"
+    )
 }
 
 /// From the next `limit` held rows: each key hash, its lane, its rows, and whether it lacks a

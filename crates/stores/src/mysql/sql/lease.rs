@@ -4,16 +4,17 @@ use sendoff_core::store::{LaneState, LeaseRequest, RelayId};
 
 use super::{Literal, NOW, list};
 
-/// Every lane's number, owner, epoch, expiry and floor.
-const LANES: &str = "SELECT lane, owner, epoch, lease_until, floor FROM sendoff_lane ORDER BY lane";
+/// Every lane's number, owner, epoch, expiry and low watermark.
+const LANES: &str =
+    "SELECT lane, owner, epoch, lease_until, low_watermark FROM sendoff_lane ORDER BY lane";
 
 /// Locks and returns the lanes, which serializes leases. Cuts each heartbeat to its own duration, in
-/// case the clock was set back. Then returns the time, and each relay's id, expiry and version.
+/// case the clock was set back. Then returns the time, and each relay's id and expiry.
 pub(in crate::mysql) fn lock() -> String {
     format!(
         "{LANES} FOR UPDATE;
          UPDATE sendoff_relay SET lease_until = {NOW} + lease_us WHERE lease_until > {NOW} + lease_us;
-         SELECT {NOW}; SELECT id, lease_until, version FROM sendoff_relay"
+         SELECT {NOW}; SELECT id, lease_until FROM sendoff_relay"
     )
 }
 
@@ -69,7 +70,7 @@ pub(in crate::mysql) fn lock_lanes(lanes: impl Iterator<Item = i64>) -> String {
 
 pub(in crate::mysql) fn write_lane(lane: usize, state: &LaneState) -> String {
     format!(
-        "UPDATE sendoff_lane SET owner = {}, epoch = {}, lease_until = {}, floor = {}
+        "UPDATE sendoff_lane SET owner = {}, epoch = {}, lease_until = {}, low_watermark = {}
           WHERE lane = {lane}",
         list(state.owner.iter().map(Literal)),
         state.epoch,

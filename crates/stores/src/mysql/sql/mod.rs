@@ -53,7 +53,7 @@ const DUE_SINCE: &str = "GREATEST(o.created_at, COALESCE(o.due_at, 0))";
 /// transaction. The row's time tells stall checks when a write last succeeded.
 pub(super) fn lock_deliveries() -> String {
     format!(
-        "INSERT INTO sendoff_outbox_worker (id, seen_at, lease_us) VALUES ('', 0, 0) ON DUPLICATE KEY UPDATE seen_at = {NOW}"
+        "INSERT INTO sendoff_outbox_worker (id, seen_at, lease_us, version) VALUES ('', 0, 0, '') ON DUPLICATE KEY UPDATE seen_at = {NOW}"
     )
 }
 

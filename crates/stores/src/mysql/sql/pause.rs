@@ -6,7 +6,7 @@ use super::{BY_SEQ, Literal, NEVER, NOW, list, up_to};
 
 /// The kind, name, reason and time of each pause, oldest first.
 pub(in crate::mysql) const PAUSES: &str =
-    "SELECT kind, name, reason, paused_at FROM sendoff_pause ORDER BY paused_at, kind, name";
+    "SELECT kind, name, reason, created_at FROM sendoff_pause ORDER BY created_at, kind, name";
 
 /// Whether the mark of the blocker `b` belongs to an active pause.
 pub(super) const IS_PAUSED: &str =
@@ -15,13 +15,13 @@ pub(super) const IS_PAUSED: &str =
 /// Parked blockers as `b`, with their messages as `o`.
 pub(super) fn parked() -> String {
     format!(
-        "sendoff_blocker b FORCE INDEX (by_mark)
+        "sendoff_outbox_blocker b FORCE INDEX (by_mark)
          STRAIGHT_JOIN {BY_SEQ} ON o.seq = b.seq AND o.retry_at = {NEVER}"
     )
 }
 
 pub(in crate::mysql) fn mark_after(mark: &[u8]) -> String {
-    format!("SELECT MIN(mark) FROM sendoff_blocker WHERE mark > {}", Literal(mark))
+    format!("SELECT MIN(mark) FROM sendoff_outbox_blocker WHERE mark > {}", Literal(mark))
 }
 
 /// The first rows with a mark in a relay's lanes.
@@ -40,7 +40,7 @@ pub(in crate::mysql) fn unpark(seqs: &[i64]) -> String {
     let seqs = list(seqs);
     format!(
         "UPDATE {BY_SEQ} SET retry_at = {NOW} WHERE seq IN ({seqs}) AND retry_at = {NEVER};
-         UPDATE sendoff_blocker FORCE INDEX (PRIMARY) SET mark = NULL WHERE seq IN ({seqs})"
+         UPDATE sendoff_outbox_blocker FORCE INDEX (PRIMARY) SET mark = NULL WHERE seq IN ({seqs})"
     )
 }
 

@@ -1,8 +1,10 @@
 //! The migrations and their bookkeeping.
 
-use std::fmt::Display;
-
+use super::trigger::HAS_INDEX;
 use super::{Literal, NOW};
+
+/// The version that installs the trigger, or the index that takes its place.
+pub(in crate::mysql) const TRIGGER_VERSION: u32 = 4;
 
 /// Version n is the nth file. Each must create its tables with `IF NOT EXISTS`.
 pub(in crate::mysql) const MIGRATIONS: &[&str] = &[
@@ -34,6 +36,8 @@ pub(in crate::mysql) const MIGRATIONS: &[&str] = &[
         include_str!("../migrations/0012_batches.sql")
     ),
     concat!(
+        include_str!("../migrations/0013_fence.sql"),
+        "\n",
         include_str!("../migrations/0013_identity.sql"),
         "\n",
         include_str!("../migrations/0013_quarantine.sql")
@@ -61,10 +65,17 @@ pub(in crate::mysql) const LANES: &str = "SELECT COUNT(*) FROM sendoff_lane";
 pub(in crate::mysql) const VERSIONS: &str =
     "SELECT version, checksum, usable_from FROM sendoff_schema_version ORDER BY version";
 
-/// The names of the tables that the migrations create.
-pub(in crate::mysql) fn created_tables() -> impl Iterator<Item = &'static str> {
+/// The names of the tables that exist after all migrations.
+pub(in crate::mysql) fn tables() -> impl Iterator<Item = &'static str> {
     let lines = MIGRATIONS.iter().flat_map(|text| text.lines());
-    lines.filter_map(|line| line.strip_prefix("CREATE TABLE IF NOT EXISTS ")?.split(' ').next())
+    let created = lines
+        .filter_map(|line| line.strip_prefix("CREATE TABLE IF NOT EXISTS ")?.split(' ').next());
+
+    created.filter_map(|name| match name {
+        "sendoff_progress" => None,
+        "sendoff_blocker" => Some("sendoff_outbox_blocker"),
+        name => Some(name),
+    })
 }
 
 /// The statements before and after a migration's `CREATE TRIGGER`, which is never run as written.
@@ -78,12 +89,23 @@ pub(in crate::mysql) fn lock(seconds: u128) -> String {
     format!("SELECT GET_LOCK(CONCAT('sendoff_migrate_', CRC32(DATABASE())), {seconds})")
 }
 
-pub(in crate::mysql) fn record(version: u32, checksum: &str, usable_from: &impl Display) -> String {
+pub(in crate::mysql) fn record(version: u32, checksum: &str) -> String {
+    let usable_from = usable_from(version);
     format!(
         "INSERT INTO sendoff_schema_version VALUES ({version}, {}, {usable_from}, {NOW})
          ON DUPLICATE KEY UPDATE usable_from = {usable_from}",
         Literal(checksum)
     )
+}
+
+/// The oldest schema version whose programs can use this one, as an expression.
+fn usable_from(version: u32) -> String {
+    match version {
+        ..TRIGGER_VERSION => "1".to_owned(),
+        // The programs before that version need the trigger, whose place the index can take.
+        TRIGGER_VERSION..13 => format!("IF(EXISTS ({HAS_INDEX}), {TRIGGER_VERSION}, 1)"),
+        13.. => "13".to_owned(),
+    }
 }
 
 /// Senders and workers queue behind DDL that waits for their table, so it must not wait long.

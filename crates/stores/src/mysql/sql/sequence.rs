@@ -7,7 +7,7 @@ pub(in crate::mysql) const ALL: [Sequence; 2] = [
         name: "sendoff_outbox",
         stored_in: &[
             ("sendoff_message_key", "seq", "sent_at"),
-            ("sendoff_blocker", "seq", "seq"),
+            ("sendoff_outbox_blocker", "seq", "seq"),
             ("sendoff_failure", "seq", "seq"),
             ("sendoff_action_request", "seq", "seq"),
         ],

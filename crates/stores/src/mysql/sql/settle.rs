@@ -31,10 +31,8 @@ pub(in crate::mysql) fn count_and_commit(published: u64) -> String {
         return "COMMIT".to_owned();
     }
     format!(
-        "INSERT INTO sendoff_tally VALUES (CONNECTION_ID() % 32, {published})
-         ON DUPLICATE KEY UPDATE published = published + {published};
-         INSERT INTO sendoff_progress VALUES (CONNECTION_ID() % 32, {NOW})
-         ON DUPLICATE KEY UPDATE published_at = {NOW}; COMMIT"
+        "INSERT INTO sendoff_tally (slot, published, published_at) VALUES (CONNECTION_ID() % 32, {published}, {NOW})
+         ON DUPLICATE KEY UPDATE published = published + {published}, published_at = {NOW}; COMMIT"
     )
 }
 
@@ -128,7 +126,7 @@ pub(in crate::mysql) fn delete_keys<'a>(of: impl Iterator<Item = (&'a [u8], &'a 
 /// The next blockers, and whether each one's message is gone.
 pub(in crate::mysql) fn blockers(after: i64, limit: usize) -> String {
     format!(
-        "SELECT b.seq, o.seq IS NULL FROM sendoff_blocker b FORCE INDEX (PRIMARY)
+        "SELECT b.seq, o.seq IS NULL FROM sendoff_outbox_blocker b FORCE INDEX (PRIMARY)
            LEFT JOIN {BY_SEQ} ON o.seq = b.seq WHERE b.seq > {after} ORDER BY b.seq LIMIT {limit}"
     )
 }

@@ -55,8 +55,8 @@ impl SocketSettings {
             .with_time(Duration::from_secs(positive("keepalives_idle", 10)?.into()))
             .with_interval(Duration::from_secs(positive("keepalives_interval", 5)?.into()))
             .with_retries(positive("keepalives_count", 3)?);
-        // 0.1.0 referred to tokio-postgres, which reads seconds. As libpq's milliseconds, such a
-        // value would drop healthy connections.
+        // A small value was meant for tokio-postgres, which reads seconds. As libpq's milliseconds,
+        // it would drop healthy connections.
         let user_timeout = given.number("tcp_user_timeout")?.filter(|ms| *ms >= 1_000);
         Ok(Self {
             keepalive: (given.number("keepalives")? != Some(0)).then_some(keepalive),

@@ -140,7 +140,7 @@ fn read_query(query: &str, parameters: &mut Parameters) -> Result<()> {
         // Most drivers read a + as a space. The server refuses libpq's reading of these options.
         let has_spaces = name == "options" && value.starts_with("-c+");
         let mut value = if has_spaces { decode(&value.replace('+', " ")) } else { decode(value) };
-        // `host=a&host=b` is a list for tokio-postgres, and so was one in 0.1.0.
+        // `host=a&host=b` is a list for tokio-postgres, whose URLs must work here too.
         if matches!(&*name, "host" | "hostaddr" | "port") && !lists.insert(name.clone()) {
             value = [parameters.bytes(&name).unwrap_or_default(), b",", &value].concat();
         }

@@ -75,7 +75,7 @@ macro_rules! any_subscriber {
 
 pub(in crate::postgres) const ASSIGN_LANES: &str = "SELECT sendoff.lanes_assign(5000)";
 
-/// After a restore, this lets commands and older relays find the rows.
+/// After a restore, this lets commands find the rows.
 pub(in crate::postgres) const ASSIGN_ALL_LANES: &str = "DO $$ BEGIN \
     IF current_setting('transaction_read_only') = 'off' THEN PERFORM sendoff.lanes_assign(NULL); END IF; \
     EXCEPTION WHEN insufficient_privilege THEN NULL; END $$";
@@ -362,7 +362,7 @@ pub(in crate::postgres) const FETCH_WAITING: &str = concat!(
     weighed_rows!("$5"),
     "FROM chosen h \
              CROSS JOIN LATERAL ( \
-                SELECT o.seq, h.at, o.lane, o.attempts, o.retry_at IS NOT NULL AND o.holds AS blocker, o.key, \
+                SELECT o.seq, h.at, o.lane, o.attempts, o.retry_at IS NOT NULL AND o.holds_key AS blocker, o.key, \
                        greatest(o.due_at, o.created_at) AS since, o.id, o.source, o.topic, o.headers, o.body, o.due_at, ",
     // A row that is due for the first time joins the end of its key's order. A retrying row keeps
     // the position it got when it was sent.

@@ -59,8 +59,7 @@ pub(in crate::postgres) const SHORTEN_LEASES: &str = "WITH heartbeats AS ( \
 /// now holds.
 ///
 /// A lane that was written ahead is left alone until that time runs out or its low watermark has
-/// moved far. Relays of other versions may not look at heartbeats, and would wait that long for the
-/// lanes of a dead relay, so nothing is written ahead beside them.
+/// moved far.
 ///
 /// Lanes acquired by a call whose response was lost are also renewed and returned. Lanes are locked
 /// in lane order, as in settlements, so a takeover waits for a settlement in progress.
@@ -80,40 +79,38 @@ pub(in crate::postgres) const LEASE: &str = concat!(
      ), leave AS ( \
         DELETE FROM sendoff.relay WHERE id = $1 AND ($10 OR (SELECT yes FROM barred)) \
      ), live AS MATERIALIZED ( \
-        SELECT count(*) + CASE WHEN $10 OR (SELECT yes FROM barred) THEN 0 ELSE 1 END AS relays, \
-               bool_or(version IS DISTINCT FROM $14) AS mixed \
+        SELECT count(*) + CASE WHEN $10 OR (SELECT yes FROM barred) THEN 0 ELSE 1 END AS relays \
           FROM sendoff.relay WHERE lease_until > now() AND id <> $1 \
      ), term AS MATERIALIZED ( \
         SELECT now() + $2 * interval '1 microsecond' AS until, \
-               CASE WHEN $10 OR mixed OR (SELECT yes FROM barred) THEN 0 ELSE $17::bigint END \
+               CASE WHEN $10 OR (SELECT yes FROM barred) THEN 0 ELSE $17::bigint END \
                  * interval '1 microsecond' AS ahead \
-          FROM live \
      ), mine AS MATERIALIZED ( \
-        SELECT l.lane, l.epoch, l.floor, l.lease_until FROM sendoff.lane l WHERE l.owner = $1 \
+        SELECT l.lane, l.epoch, l.low_watermark, l.lease_until FROM sendoff.lane l WHERE l.owner = $1 \
          ORDER BY l.lane FOR NO KEY UPDATE \
      ), back AS MATERIALIZED ( \
-        SELECT m.lane, r.floor FROM mine m \
-          JOIN unnest($6::smallint[], $7::bigint[], $8::bigint[]) AS r (lane, epoch, floor) \
+        SELECT m.lane, r.low_watermark FROM mine m \
+          JOIN unnest($6::smallint[], $7::bigint[], $8::bigint[]) AS r (lane, epoch, low_watermark) \
          USING (lane, epoch) \
      ), given AS ( \
-        UPDATE sendoff.lane l SET owner = NULL, lease_until = NULL, floor = b.floor \
+        UPDATE sendoff.lane l SET owner = NULL, lease_until = NULL, low_watermark = b.low_watermark \
           FROM back b WHERE l.lane = b.lane \
      ), stay AS MATERIALIZED ( \
-        SELECT m.lane, m.epoch, coalesce(k.floor, m.floor) AS floor, \
-               k.floor IS NOT NULL OR NOT $10 AS renews, \
+        SELECT m.lane, m.epoch, coalesce(k.low_watermark, m.low_watermark) AS low_watermark, \
+               k.low_watermark IS NOT NULL OR NOT $10 AS renews, \
                t.ahead > interval '0' AND m.lease_until BETWEEN t.until AND t.until + t.ahead \
-                 AND coalesce(k.floor, m.floor) - m.floor BETWEEN 0 AND $18::bigint AS suffices \
+                 AND coalesce(k.low_watermark, m.low_watermark) - m.low_watermark BETWEEN 0 AND $18::bigint AS suffices \
           FROM term t, mine m \
-          LEFT JOIN unnest($3::smallint[], $4::bigint[], $5::bigint[]) AS k (lane, epoch, floor) \
+          LEFT JOIN unnest($3::smallint[], $4::bigint[], $5::bigint[]) AS k (lane, epoch, low_watermark) \
          USING (lane, epoch) \
          WHERE m.lane NOT IN (SELECT lane FROM back) \
      ), written AS ( \
-        UPDATE sendoff.lane l SET floor = s.floor, \
+        UPDATE sendoff.lane l SET low_watermark = s.low_watermark, \
                lease_until = CASE WHEN s.renews THEN (SELECT until + ahead FROM term) \
                                   ELSE least(l.lease_until, (SELECT until FROM term)) END \
           FROM stay s WHERE l.lane = s.lane AND s.suffices IS NOT TRUE \
      ), kept AS ( \
-        SELECT lane, epoch, floor FROM stay WHERE renews \
+        SELECT lane, epoch, low_watermark FROM stay WHERE renews \
      ), wanted AS MATERIALIZED ( \
         SELECT l.lane FROM sendoff.lane l \
          WHERE (l.owner IS NULL OR NOT ",
@@ -135,15 +132,15 @@ pub(in crate::postgres) const LEASE: &str = concat!(
      ), taken AS ( \
         UPDATE sendoff.lane l SET owner = $1, epoch = l.epoch + 1, \
                                   lease_until = now() + $2 * interval '1 microsecond' \
-          FROM free f WHERE l.lane = f.lane RETURNING l.lane, l.epoch, l.floor \
+          FROM free f WHERE l.lane = f.lane RETURNING l.lane, l.epoch, l.low_watermark \
      ) \
      SELECT NULL::smallint, (SELECT count(*) FROM sendoff.lane), (SELECT relays FROM live) \
-     UNION ALL SELECT lane, epoch, floor FROM kept \
-     UNION ALL SELECT lane, epoch, floor FROM taken"
+     UNION ALL SELECT lane, epoch, low_watermark FROM kept \
+     UNION ALL SELECT lane, epoch, low_watermark FROM taken"
 );
 
 /// Renews only the heartbeat, if [`LEASE`] would change nothing else. $1 to $5 are as there. $6 is the
-/// lease lock, $7 the version, $8 the target, $9 whether the relay wants all lanes, and $10 how far a low watermark
+/// lease lock, $7 the target, $8 whether the relay wants all lanes, and $9 how far a low watermark
 /// may have moved. Returns the numbers of lanes and live relays, or no row if [`LEASE`] must run.
 ///
 /// The snapshot is older than the lock. But nobody takes a lane without that lock, or before its owner's
@@ -151,8 +148,7 @@ pub(in crate::postgres) const LEASE: &str = concat!(
 pub(in crate::postgres) const RENEW_HEARTBEAT: &str = concat!(
     "WITH others AS MATERIALIZED ( \
         SELECT count(*) AS relays, \
-               bool_or(version IS DISTINCT FROM $7::text \
-                       OR lease_until > clock_timestamp() + lease_us * interval '1 microsecond') AS need_lease \
+               bool_or(lease_until > clock_timestamp() + lease_us * interval '1 microsecond') AS need_lease \
           FROM sendoff.relay WHERE lease_until > now() AND id <> $1::text \
      ), lanes AS MATERIALIZED ( \
         SELECT count(*) AS total, \
@@ -160,7 +156,7 @@ pub(in crate::postgres) const RENEW_HEARTBEAT: &str = concat!(
                count(*) FILTER (WHERE l.owner = $1 \
                    AND l.lease_until >= now() + $2::bigint * interval '1 microsecond' \
                    AND l.epoch = ($4::bigint[])[array_position($3::smallint[], l.lane)] \
-                   AND ($5::bigint[])[array_position($3, l.lane)] - l.floor BETWEEN 0 AND $10::bigint) AS current, \
+                   AND ($5::bigint[])[array_position($3, l.lane)] - l.low_watermark BETWEEN 0 AND $9::bigint) AS current, \
                count(*) FILTER (WHERE l.owner <> ALL (ARRAY(SELECT r.id FROM sendoff.relay r)) OR l.owner IS NULL OR NOT ",
     is_leased!(),
     ") AS unattended \
@@ -168,9 +164,9 @@ pub(in crate::postgres) const RENEW_HEARTBEAT: &str = concat!(
      ) \
      UPDATE sendoff.relay r SET lease_until = now() + $2 * interval '1 microsecond' \
        FROM others o, lanes l \
-      WHERE r.id = $1 AND r.lease_us = $2 AND r.target IS NOT DISTINCT FROM $8::text \
+      WHERE r.id = $1 AND r.lease_us = $2 AND r.target IS NOT DISTINCT FROM $7::text \
         AND o.need_lease IS NOT TRUE AND l.unattended = 0 \
-        AND l.owned = cardinality($3) AND l.current = l.owned AND (l.owned = l.total OR NOT $9::boolean) \
+        AND l.owned = cardinality($3) AND l.current = l.owned AND (l.owned = l.total OR NOT $8::boolean) \
         AND r.lease_until > (SELECT CASE WHEN pg_try_advisory_xact_lock($6::bigint) THEN clock_timestamp() END) \
      RETURNING l.total, o.relays + 1",
 );
@@ -198,7 +194,7 @@ pub(in crate::postgres) const RELEASE_ORPHANED_HOLDS: &str = concat!(
      ), lowest AS MATERIALIZED (",
     stuck_rows!("", "1"),
     "), mended AS ( \
-        UPDATE sendoff.outbox o SET held = false, retry_at = now(), holds = true \
+        UPDATE sendoff.outbox o SET held = false, retry_at = now(), holds_key = true \
          WHERE o.seq = ANY (",
     unlocked!("lowest"),
     ") AND o.held IS NOT FALSE \

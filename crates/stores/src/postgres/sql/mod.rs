@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use super::schema_name::SchemaName;
 
-/// A row that blocks other rows of its key. Exactly the predicate of the holders index. The index
-/// of all failed rows, which exists for relays of schema version 2, cannot serve it.
+/// A row that blocks other rows of its key. Exactly the predicate of the holders index.
 macro_rules! blocks {
     ($b:literal) => {
         concat!(
@@ -21,16 +20,16 @@ macro_rules! blocks {
             $b,
             ".quarantined_at) IS NOT NULL AND ",
             $b,
-            ".holds)"
+            ".holds_key)"
         )
     };
 }
 
-/// Whether the outbox has subscribers, of this release or of 0.1.3.
+/// Whether the outbox has subscribers. Those whose copies are not converted yet count too.
 macro_rules! is_subscribed {
     () => {
         "((SELECT true FROM sendoff.outbox_subscriber s WHERE strpos(s.name, '.') = 0 ORDER BY s.name LIMIT 1) \
-          IS NOT NULL OR sendoff.outbox_has_copies())"
+          IS NOT NULL OR sendoff.outbox_has_unconverted_copies())"
     };
 }
 
@@ -83,7 +82,7 @@ macro_rules! is_stop {
             $o,
             ".held AND ",
             $o,
-            ".holds"
+            ".holds_key"
         )
     };
 }
@@ -252,7 +251,7 @@ macro_rules! requeued {
     () => {
         "quarantined_at = NULL, quarantine_reason = NULL, attempts = 0, \
          retry_at = CASE WHEN o.due_at > now() AND o.quarantine_reason = 'operator' THEN NULL ELSE now() END, \
-         holds = o.holds OR o.quarantine_reason IS NOT DISTINCT FROM 'operator'"
+         holds_key = o.holds_key OR o.quarantine_reason IS NOT DISTINCT FROM 'operator'"
     };
 }
 

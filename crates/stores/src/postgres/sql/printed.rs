@@ -5,7 +5,7 @@
 
 use md5::{Digest, Md5};
 
-use crate::postgres::migrations::USABLE_FROM;
+use crate::postgres::migrations::usable_from;
 use crate::postgres::schema_name::SchemaName;
 use crate::postgres::sql::{self, ownership};
 
@@ -91,7 +91,7 @@ fn record(version: u32, text: &str) -> String {
     let row = if version < RECORDS_USABLE_FROM {
         format!("(version, checksum) VALUES ({version}, '{checksum}')")
     } else {
-        let usable_from = USABLE_FROM.min(version);
+        let usable_from = usable_from(version);
         format!("(version, checksum, usable_from) VALUES ({version}, '{checksum}', {usable_from})")
     };
     format!("INSERT INTO sendoff.schema_version {row}")

@@ -1,7 +1,4 @@
-//! A slot without a layout, which receives the messages of `sendoff.emit`.
-//!
-//! Only such a slot does. An older relay always has a layout, so it can never read the slot and
-//! skip messages that it does not know.
+//! A slot without a layout, which receives the messages of `sendoff.emit`. Only such a slot does.
 
 use sendoff_core::store::{Finding, SlotStatus};
 use sendoff_core::{Error, ErrorKind, Result};

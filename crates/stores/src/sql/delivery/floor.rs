@@ -6,8 +6,7 @@
 //!
 //! Only PostgreSQL has floors. SQLite keeps no dead rows, and MySQL cannot start a correlated search in the middle of a line.
 //!
-//! Each line has its own floors, because one stuck key would pin a floor for the whole table. Older workers
-//! neither read nor raise them, and no release moves an old row into a key's main line.
+//! Each line has its own floors, because one stuck key would pin a floor for the whole table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};

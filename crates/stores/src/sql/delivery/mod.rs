@@ -127,8 +127,7 @@ pub(crate) struct Deliveries {
     dialect: Dialect,
     /// Set by a fetch that sees a subscriber. An outbox without subscribers so costs its relays no extra query.
     pub(crate) has_subscribers: Arc<AtomicBool>,
-    /// Whether the subscribers have been read once. Fetches do not see those of 0.1.3. One read is enough,
-    /// because workers of 0.1.3 refuse to start beside a relay.
+    /// Whether the subscribers have been read once. Fetches do not see those whose copies are not converted yet.
     has_checked: AtomicBool,
     /// Where the next sweep continues, among the marks and among the deliveries.
     swept_to: AtomicI64,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use sendoff_core::store::LiveRelay;
 use sendoff_core::store::delivery::{Peers, Subscribers};
+use serde::de::IgnoredAny;
 
 use super::aborts;
 use super::dialect::Sql;
@@ -14,11 +15,11 @@ use crate::sql::value::Fields;
 /// The first column says what a row is: a subscriber's topic, a live worker, a live relay, or a flag.
 pub(super) fn query(sql: &Sql) -> String {
     format!(
-        "SELECT 'topic', name, topic, NULL, added_at, abs({now} - seen_at) FROM sendoff_outbox_subscriber
-         UNION ALL SELECT 'worker', id, running, NULL, NULL, NULL FROM sendoff_outbox_worker WHERE abs({now} - seen_at) < lease_us
-         UNION ALL SELECT 'relay', id, target, version, NULL, NULL FROM sendoff_relay WHERE {} > {now}
-         UNION ALL SELECT 'abort', '', NULL, NULL, NULL, NULL FROM ({}) a
-         UNION ALL SELECT 'copies', '', NULL, NULL, NULL, NULL FROM (SELECT 1) one WHERE {}",
+        "SELECT 'topic', name, topic, added_at, abs({now} - seen_at) FROM sendoff_outbox_subscriber
+         UNION ALL SELECT 'worker', id, running, NULL, NULL FROM sendoff_outbox_worker WHERE abs({now} - seen_at) < lease_us
+         UNION ALL SELECT 'relay', id, target, NULL, NULL FROM sendoff_relay WHERE {} > {now}
+         UNION ALL SELECT 'abort', '', NULL, NULL, NULL FROM ({}) a
+         UNION ALL SELECT 'copies', '', NULL, NULL, NULL FROM (SELECT 1) one WHERE {}",
         sql.time("lease_until"),
         aborts::first_pending(sql),
         has_copies(sql.dialect),
@@ -39,26 +40,19 @@ pub(super) fn parse(rows: Vec<Fields>) -> Peers {
         match kind.as_str() {
             "topic" => {
                 let key = (name, text(&mut row));
-                let _version = row.lossy_text();
                 added_at.insert(key.clone(), time(&mut row).unwrap_or_default());
 
                 let age = integer(&mut row).and_then(|micros| micros.try_into().ok());
                 peers.registered_ago.insert(key, age.map_or(Duration::MAX, Duration::from_micros));
             }
             "worker" => {
-                let entries: BTreeMap<String, serde_json::Value> =
+                let report: BTreeMap<String, IgnoredAny> =
                     serde_json::from_str(&text(&mut row)).unwrap_or_default();
-
-                // An entry that this version cannot read still shows that the worker runs its subscriber.
-                let report = entries
-                    .into_iter()
-                    .map(|(name, entry)| (name, serde_json::from_value(entry).unwrap_or_default()));
-                peers.add_worker(name, report.collect());
+                peers.workers.insert(name, report.into_keys().collect());
             }
             "relay" => {
                 let mut relay = LiveRelay::new(name, 0);
                 relay.target = row.lossy_text();
-                relay.version = row.lossy_text();
                 relays.push(relay);
             }
             "abort" => peers.has_aborts = true,

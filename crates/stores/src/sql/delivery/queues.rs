@@ -1,9 +1,8 @@
 //! Finds the first ready delivery of each queue, without reading the backlog behind it.
 //!
 //! A queue is read in the order in which its deliveries became due, from where the last claim ended. So
-//! retries have a queue of their own, or they would wait for the whole backlog. It needs no further index,
-//! and released workers read it like any other. The worker chooses between the queues, because only it
-//! knows how much time the failures take.
+//! retries have a queue of their own, or they would wait for the whole backlog. It needs no further index.
+//! The worker chooses between the queues, because only it knows how much time the failures take.
 //!
 //! A claim that never started returns to a third queue, which counts as backlog. Among the retries, it
 //! would wait behind the very failures that it is owed time by.

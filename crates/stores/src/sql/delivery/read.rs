@@ -53,11 +53,11 @@ pub(super) fn names(row: &mut Fields) -> MessageNames {
     names
 }
 
-/// Whether a worker of 0.1.3 was the last to write a subscriber's item. On PostgreSQL, a relay may not
-/// read items.
+/// Whether the outbox may have copies that 0.1.3 stored. Their conversion deletes that release's
+/// items. On PostgreSQL, a relay may not read items.
 pub(crate) const fn has_copies(dialect: Dialect) -> &'static str {
     match dialect {
-        Dialect::Postgres => "sendoff_outbox_has_copies()",
+        Dialect::Postgres => "sendoff_outbox_has_unconverted_copies()",
         Dialect::MySql | Dialect::Sqlite => {
             "EXISTS (SELECT 1 FROM sendoff_item
               WHERE tenant = '$sendoff.subscribers' AND expires_at IS NULL AND value LIKE '%}')"

@@ -121,8 +121,8 @@ impl Deliveries {
         }
         let insert = self.dialect.statement(|sql| {
             format!(
-                "INSERT INTO sendoff_outbox_worker (id, seen_at, lease_us, running) VALUES ({}, {}, {}, {}) {} {}",
-                sql.text(worker), sql.now(), sql.micros(lease), sql.text(running.as_str()), sql.on_conflict("id"), set(sql),
+                "INSERT INTO sendoff_outbox_worker (id, seen_at, lease_us, running, version) VALUES ({}, {}, {}, {}, {}) {} {}",
+                sql.text(worker), sql.now(), sql.micros(lease), sql.text(running.as_str()), sql.text(env!("CARGO_PKG_VERSION")), sql.on_conflict("id"), set(sql),
             )
         });
         self.write(Purpose::Lease, vec![insert]).await.map(drop)

@@ -1,7 +1,7 @@
 //! Columns that schema versions add to existing tables.
 
 /// The version, an existence check and the `ALTER TABLE`. They run before that version's migration.
-pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 30] = [
+pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 31] = [
     (
         3,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox') WHERE name = 'holds')",
@@ -152,5 +152,10 @@ pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 30] = [
         13,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_inbox_quarantine') WHERE name = 'line')",
         "ALTER TABLE sendoff_inbox_quarantine ADD COLUMN line INTEGER",
+    ),
+    (
+        13,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_worker') WHERE name = 'version')",
+        "ALTER TABLE sendoff_outbox_worker ADD COLUMN version TEXT",
     ),
 ];

@@ -100,7 +100,7 @@ impl Call {
             return Ok(None);
         }
         self.check.before_fetch(store).await?;
-        let response = self.parts.subscribers.fetch(store, &self.request).await?;
+        let response = store.look(&self.request).await?;
         self.check.after_fetch(store).await?;
         self.passed.search(&self.parts, &self.request, &response).await?;
         if !self.request.background {

@@ -63,7 +63,7 @@ pub(super) fn commands(sql: &Sql, id: &str, actions: &[&str]) -> Vec<String> {
             vec![
                 format!("{queue} WHERE o.state = 'ready' AND o.place = CRC32({key}) % 64"),
                 format!("{queue} WHERE o.state = 'held' AND o.place = {hash}"),
-                format!("sendoff_blocker k FORCE INDEX (by_key) STRAIGHT_JOIN sendoff_outbox o FORCE INDEX (PRIMARY) ON o.seq = k.seq WHERE k.key_hash = {hash}"),
+                format!("sendoff_outbox_blocker k FORCE INDEX (by_key) STRAIGHT_JOIN sendoff_outbox o FORCE INDEX (PRIMARY) ON o.seq = k.seq WHERE k.key_hash = {hash}"),
             ]
         }
         Dialect::Sqlite => vec![
