@@ -18,7 +18,6 @@ mod configuration;
 mod confirm;
 #[cfg(feature = "demo")]
 mod demo;
-mod encoding;
 mod exit;
 mod http;
 mod layout;

@@ -114,7 +114,7 @@ fn lines(from: impl BufRead, subject: &str) -> Result<Vec<Vec<u8>>, Failure> {
             _ => {}
         }
         match why.or_else(|| ambiguity(&name)) {
-            Some(why) if is_saved_by_app || name.contains(&0) => {
+            Some(why) if is_saved_by_app => {
                 let detail = format!("{} {why}; correct it, or use --members-json", place());
                 return refuse(RefusalCode::Invalid, detail);
             }
@@ -124,11 +124,6 @@ fn lines(from: impl BufRead, subject: &str) -> Result<Vec<Vec<u8>>, Failure> {
                 tracing::warn!("{} {why}; acknowledgements must match it byte for byte", place());
             }
             _ => {}
-        }
-        if !warned && let Some(why) = str::from_utf8(&name).ok().and_then(crate::encoding::mistake)
-        {
-            warned = true;
-            tracing::warn!("{} {why}; save the file as UTF-8", place());
         }
         names.push(name);
         numbers.push(lines.number());

@@ -97,7 +97,7 @@ impl Held {
             };
             let text =
                 sendoff_core::text::decode(&held.bytes).map_err(|e| invalid(e.to_string()))?;
-            serde_json::from_slice(&text).map_err(|error| invalid(misread(&error)))
+            serde_json::from_str(&text).map_err(|error| invalid(misread(&error)))
         };
         if self.bytes.len() <= SMALL {
             return decode(&self);

@@ -3,9 +3,9 @@
 //! Only the format's owner knows where a value starts and ends. So this looks each word of the error
 //! up in the body, and extends a match for as long as both texts agree.
 
-use std::borrow::Cow;
 use std::ops::Range;
 
+use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE};
 use percent_encoding::percent_decode_str;
 use serde::de::IgnoredAny;
 
@@ -64,11 +64,13 @@ fn is_json(body: &[u8]) -> bool {
 
 /// The body as it is, and as a handler may have decoded it.
 fn readings(body: &[u8]) -> Vec<String> {
-    let body = super::encoding::decode(body).unwrap_or(Cow::Borrowed(body));
-    let text = String::from_utf8_lossy(&body);
+    let (text, encoding, is_malformed) = UTF_8.decode(body);
 
     let mut readings = Vec::new();
-    if matches!(text, Cow::Owned(_)) {
+    if encoding == UTF_8 && body.contains(&0) {
+        readings.extend([UTF_16LE, UTF_16BE].map(|wide| wide.decode(body).0.into_owned()));
+    }
+    if is_malformed {
         // Latin-1.
         readings.push(body.iter().copied().map(char::from).collect());
     }

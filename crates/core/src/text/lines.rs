@@ -2,7 +2,9 @@
 
 use std::io::{self, BufRead, Bytes, Chain, Cursor, Read};
 
-use super::encoding::{BYTE_ORDER_MARK, Encoding};
+use encoding_rs::{Encoding, UTF_8, UTF_16LE};
+
+use super::encoding::{BYTE_ORDER_MARK, has_nul, malformed};
 
 const LF: u16 = 0x0a;
 const CR: u16 = 0x0d;
@@ -20,7 +22,7 @@ pub enum Line {
 #[derive(Debug)]
 pub struct Lines<R> {
     from: Bytes<Chain<Cursor<Vec<u8>>, R>>,
-    encoding: Encoding,
+    encoding: &'static Encoding,
     bytes_max: usize,
     number: u64,
     is_unix: bool,
@@ -29,15 +31,15 @@ pub struct Lines<R> {
 }
 
 impl<R: BufRead> Lines<R> {
-    /// Detects the encoding. A line may have `bytes_max` bytes as UTF-8.
+    /// Reads the byte order mark. A line may have `bytes_max` bytes as UTF-8.
     ///
     /// # Errors
-    /// The input is unreadable or UTF-32.
+    /// The input is unreadable.
     pub fn new(mut from: R, bytes_max: usize) -> io::Result<Self> {
         let mut start = Vec::new();
-        from.by_ref().take(4).read_to_end(&mut start)?;
-        let (encoding, mark) = Encoding::detect(&start)?;
-        let is_unix = mark == 0 && matches!(encoding, Encoding::Utf8);
+        from.by_ref().take(3).read_to_end(&mut start)?;
+        let (encoding, mark) = Encoding::for_bom(&start).unwrap_or((UTF_8, 0));
+        let is_unix = mark == 0;
         let from = Cursor::new(start.split_off(mark)).chain(from).bytes();
         Ok(Self { from, encoding, bytes_max, number: 0, is_unix, after_cr: false, skipping: false })
     }
@@ -47,7 +49,7 @@ impl<R: BufRead> Lines<R> {
         self.number
     }
 
-    /// Whether the input so far has no byte order mark, UTF-16 or carriage return.
+    /// Whether the input so far has no byte order mark or carriage return.
     pub fn is_unix(&self) -> bool {
         self.is_unix
     }
@@ -55,7 +57,7 @@ impl<R: BufRead> Lines<R> {
     /// The next line that is not blank.
     ///
     /// # Errors
-    /// The input is unreadable or invalid UTF-16.
+    /// The input is unreadable, is invalid UTF-16, or has a NUL.
     pub fn read(&mut self) -> io::Result<Option<Line>> {
         while self.skipping && self.raw_line()?.is_some() {}
         while let Some(raw) = self.raw_line()? {
@@ -63,7 +65,11 @@ impl<R: BufRead> Lines<R> {
             if self.skipping {
                 return Ok(Some(Line::TooLong));
             }
-            let text = self.encoding.to_utf8(&raw)?;
+            let text = self.to_utf8(raw)?;
+            if text.contains(&0) {
+                return Err(has_nul(self.number));
+            }
+
             // Concatenated files each bring their own mark.
             let text = text.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(&text);
             if text.len() > self.bytes_max {
@@ -77,6 +83,15 @@ impl<R: BufRead> Lines<R> {
         Ok(None)
     }
 
+    fn to_utf8(&self, line: Vec<u8>) -> io::Result<Vec<u8>> {
+        if self.encoding == UTF_8 {
+            return Ok(line);
+        }
+
+        let text = self.encoding.decode_without_bom_handling_and_without_replacement(&line);
+        Ok(text.ok_or_else(|| malformed(self.number, self.encoding))?.into_owned().into_bytes())
+    }
+
     /// Reads up to the next line ending. Sets `skipping` if it stops at the limit instead.
     fn raw_line(&mut self) -> io::Result<Option<Vec<u8>>> {
         self.skipping = false;
@@ -85,10 +100,14 @@ impl<R: BufRead> Lines<R> {
             let end = line.len();
             line.push(first);
             let mut unit = u16::from(first);
-            if let Encoding::Utf16(read) = self.encoding {
+            if self.encoding != UTF_8 {
                 let Some(second) = self.from.next().transpose()? else { break };
                 line.push(second);
-                unit = read([first, second]);
+                unit = u16::from_le_bytes(if self.encoding == UTF_16LE {
+                    [first, second]
+                } else {
+                    [second, first]
+                });
             }
             let after_cr = std::mem::replace(&mut self.after_cr, unit == CR);
             self.is_unix &= unit != CR;

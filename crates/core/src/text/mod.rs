@@ -15,10 +15,11 @@ pub use encoding::{BYTE_ORDER_MARK, decode};
 pub use escape::{escape, escape_json, is_unprintable};
 pub use lines::{Line, Lines};
 
-use std::borrow::Cow;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
+
+use encoding_rs::Encoding;
 
 /// Maximum size of a configuration, script or secret file.
 pub const FILE_BYTES_MAX: usize = 1 << 20;
@@ -37,20 +38,20 @@ pub fn read_file(path: &Path) -> io::Result<String> {
 /// # Errors
 /// The input is unreadable, too large or in another encoding. The error never quotes it.
 pub fn read(from: impl Read, bytes_max: usize) -> io::Result<String> {
-    let text = String::from_utf8(read_bytes(from, bytes_max)?).map_err(|error| {
-        let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        let line = valid.split(|byte| *byte == b'\n').count();
-        encoding::unsupported(&format!("line {line} is not UTF-8"))
-    })?;
+    let text = decode(&read_bytes(from, bytes_max)?)?.into_owned();
     Ok(if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text })
 }
 
-/// Reads a PEM or libpq file. These can be large, and may contain bytes that are not UTF-8.
+/// Reads a PEM or libpq file. These can be large. Without a byte order mark, any bytes are kept.
 ///
 /// # Errors
-/// The file is unreadable or too large.
+/// The file is unreadable or too large, or is not in the encoding of its mark.
 pub fn read_file_bytes(path: &Path) -> io::Result<Vec<u8>> {
-    read_bytes(File::open(path)?, BUNDLE_BYTES_MAX)
+    let bytes = read_bytes(File::open(path)?, BUNDLE_BYTES_MAX)?;
+    if Encoding::for_bom(&bytes).is_none() {
+        return Ok(bytes);
+    }
+    Ok(decode(&bytes)?.into_owned().into_bytes())
 }
 
 fn read_bytes(from: impl Read, bytes_max: usize) -> io::Result<Vec<u8>> {
@@ -59,10 +60,6 @@ fn read_bytes(from: impl Read, bytes_max: usize) -> io::Result<Vec<u8>> {
     if bytes.len() > bytes_max {
         let why = format!("it exceeds the limit of {bytes_max} bytes");
         return Err(io::Error::new(ErrorKind::FileTooLarge, why));
-    }
-    match decode(&bytes)? {
-        Cow::Owned(decoded) => bytes = decoded,
-        Cow::Borrowed(rest) => drop(bytes.drain(..bytes.len() - rest.len())),
     }
     Ok(bytes)
 }
@@ -77,9 +74,12 @@ mod tests {
         for (mark, ending) in [("", "\n"), ("", "\r\n"), ("\u{feff}", "\r\n"), ("\u{feff}", "\r")] {
             let text = format!("{mark}{}", clean.replace('\n', ending));
             let utf16 = |order: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(order).collect();
-            for bytes in
-                [text.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)]
-            {
+            let mut files = vec![text.clone().into_bytes()];
+            if !mark.is_empty() {
+                files.extend([utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)]);
+            }
+
+            for bytes in files {
                 assert_eq!(read(&bytes[..], 100).unwrap(), clean);
                 // A pipe can deliver one byte at a time.
                 let mut lines =
@@ -98,12 +98,20 @@ mod tests {
     fn other_encodings_are_refused_by_name() {
         for (bytes, why) in [
             (&b"a\nung\xfcltig"[..], "line 2 is not UTF-8"),
-            (b"\xff\xfe\0\0a\0\0\0", "UTF-32"),
+            (b"\xff\xfe\0\0a\0\0\0", "line 1 has a NUL"),
+            (b"a\0b\0", "line 1 has a NUL"),
             (b"\xff\xfea\0b", "UTF-16"),
             (b"\xff\xfe\x3d\xd8a\0", "UTF-16"),
         ] {
             assert!(read(bytes, 100).unwrap_err().to_string().contains(why), "{why}");
         }
+    }
+
+    #[test]
+    fn a_line_with_a_nul_is_refused() {
+        let mut lines = Lines::new(&b"a\nb\0c\0"[..], 9).unwrap();
+        assert_eq!(lines.read().unwrap(), Some(Line::Text(b"a".into())));
+        assert!(lines.read().unwrap_err().to_string().contains("line 2 has a NUL"));
     }
 
     #[test]

@@ -27,10 +27,7 @@ pub(crate) fn decode(lua: &Lua, text: &[u8], integers: Integers) -> Result<Value
         )));
     }
     let text = sendoff_core::text::decode(text).map_err(|error| refused(error.to_string()))?;
-    let text = text.as_ref();
-    if std::str::from_utf8(text).is_err() {
-        return Err(refused("the text is not UTF-8"));
-    }
+    let text = text.as_bytes();
     let mut reader = Reader { lua, text, at: 0, integers, pace: Pace::of(lua), last_nulls: None };
     reader.space();
     let value = reader.value(0)?;

@@ -2,10 +2,8 @@
 
 use std::io::{self, BufRead, Read};
 
-use sendoff::text::{self, BYTE_ORDER_MARK, Line, Lines};
+use sendoff::text::{BYTE_ORDER_MARK, Line, Lines};
 use sendoff::{Error, ErrorKind, Result};
-
-use crate::encoding;
 
 pub(super) struct LineReader<R> {
     input: Input<R>,
@@ -50,13 +48,10 @@ impl<R: BufRead> LineReader<R> {
             Some(Line::TooLong) => Err(at_line(number, ErrorKind::TooLarge)
                 .detail(format!("it has more than {} bytes, the limit", self.bytes_max))
                 .advice("raise --body-bytes-max if the target accepts that size")),
-            Some(Line::Text(body)) if is_text => {
-                match str::from_utf8(&body).map_or(Some("is not UTF-8"), encoding::mistake) {
-                    Some(why) => Err(at_line(number, ErrorKind::Invalid)
-                        .detail(format!("it {why}"))
-                        .advice("save the file as UTF-8")),
-                    None => Ok(Some(body)),
-                }
+            Some(Line::Text(body)) if is_text && str::from_utf8(&body).is_err() => {
+                Err(at_line(number, ErrorKind::Invalid)
+                    .detail("it is not UTF-8")
+                    .advice("save the file as UTF-8"))
             }
             Some(Line::Text(body)) => Ok(Some(body)),
         }
@@ -95,7 +90,7 @@ impl<R: BufRead> ByteLines<R> {
 fn likely_mistake(line: &[u8]) -> Option<&'static str> {
     if line.starts_with(BYTE_ORDER_MARK.as_bytes()) {
         Some("starts with a byte order mark")
-    } else if !text::decode(line).is_ok_and(|decoded| decoded == line) {
+    } else if matches!(line, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
         Some("looks like UTF-16")
     } else if line.contains(&b'\r') {
         Some("has a carriage return")
