@@ -11,6 +11,7 @@ import django
 import django.conf
 import drivers
 import pytest
+from applications import Shop
 from opentelemetry import trace
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
@@ -173,9 +174,6 @@ def configure():
 
 @pytest.fixture
 def shop(driver, new_store):
-    # The oldest released client lacks what this module imports.
-    from applications import Shop
-
     with ExitStack() as stack:
         yield Shop(driver, new_store(driver.dialect).prepare(), stack)
 

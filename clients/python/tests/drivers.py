@@ -3,25 +3,31 @@
 import asyncio
 import importlib
 import inspect
+import itertools
 import json
 import os
 import sqlite3
 import threading
+import time
 from base64 import b64encode
 from contextlib import contextmanager, nullcontext
 from importlib.metadata import version
 from queue import SimpleQueue
 from types import SimpleNamespace
+from unittest.mock import patch
 from urllib.parse import unquote, urlsplit
 
 import sendoff
 import sendoff.aio.testing
 import sendoff.testing
+from sendoff._claims import Claims, check_claims
+from sendoff._drivers import Database
 
 FULL = bool(os.environ.get("SENDOFF_TEST_FULL"))
 PATIENCE_SECONDS = 120
 SQLALCHEMY_1 = FULL and version("SQLAlchemy").startswith("1.")
 
+_MADE_UP_SEQS = itertools.count(-1, -1)
 _loop = asyncio.new_event_loop()
 threading.Thread(target=_loop.run_forever, daemon=True).start()
 
@@ -227,11 +233,23 @@ async def is_serializable(connection, url, table):
 
 def deliver_together(worker, subscriber, bodies):
     """Delivers JSON bodies by their ids, and returns the outcome. Which ones the relay batches depends on timing."""
-    fields, answers = {"source": "app", "topic": "t", "key": None, "headers": {}}, SimpleQueue()
-    messages = [{"id": id, "body": b64encode(json.dumps(body).encode()), **fields} for id, body in bodies.items()]
-    line = {"type": "deliver", "id": 0, "subscriber": subscriber, "messages": messages}
-    worker._relay._receive(SimpleNamespace(send=answers.put), line)
-    return answers.get(timeout=PATIENCE_SECONDS)["outcome"]
+    fields = {"source": "app", "topic": "t", "key": None, "headers": {}, "sent_at_us": time.time_ns() // 1000}
+    fields |= {"claim": 1, "attempt": 1, "last_attempt": False}
+    messages = [
+        {"id": id, "seq": next(_MADE_UP_SEQS), "body": b64encode(json.dumps(body).encode()), **fields}
+        for id, body in bodies.items()
+    ]
+    line = {"type": "deliver", "id": 0, "subscriber": subscriber, "consumer": subscriber, "messages": messages}
+    answers = SimpleQueue()
+
+    with patch("sendoff._once.check_claims", _check_stored), patch("sendoff._guard.check_claims", _check_stored):
+        worker._relay._receive(SimpleNamespace(send=answers.put), line)
+        return answers.get(timeout=PATIENCE_SECONDS)["outcome"]
+
+
+async def _check_stored(db: Database, claims: Claims, after: str = "") -> None:
+    """Checks only the relay's claims, because a made-up delivery has no row."""
+    await check_claims(db, [(seq, token) for seq, token in claims if seq >= 0], after)
 
 
 def after_commit(connection, callback):

@@ -165,13 +165,7 @@ def test_a_quarantined_message_expires_and_frees_its_key(shop):
 
 
 @on_sqlite
-def test_discard_after_needs_a_second_and_a_new_binary(shop, tmp_path):
+def test_discard_after_needs_a_second(shop):
     shop.own.schedule("report", pytest.fail, every=HOUR, discard_after=timedelta(milliseconds=999))
     with pytest.raises(sendoff.SendoffError, match="discard_after"):
-        shop.own.start()
-
-    shop.own.binary = tmp_path / "sendoff"
-    shop.own.binary.write_text("#!/bin/sh\necho sendoff 0.1.6\n")
-    shop.own.binary.chmod(0o755)
-    with pytest.raises(sendoff.SendoffError, match='"report" uses discard_after, which needs sendoff 0.1.7'):
         shop.own.start()

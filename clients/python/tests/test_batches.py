@@ -125,18 +125,6 @@ def test_drain_skips_the_descendants_of_a_cancelled_batch(shop):
     assert [one.error for one in barrier.results(shop.store.connection, "c")] == ["cancelled"]
 
 
-@pytest.mark.parametrize("driver", [DATABASES["postgres"]])
-def test_drain_leaves_a_childs_report_to_the_relay_if_the_schema_is_older(shop):
-    commit(shop, barrier.create, "parent", ["a"])
-    commit(shop, barrier.create, "child", ["a"], parent="parent", continue_with="done")
-    shop.own.subscribe("report", "done", lambda _, __: None)
-    shop.own.drain(shop.store.connection)
-    shop.store.query("DROP FUNCTION sendoff.barrier_ascend")
-    commit(shop, barrier.ack, "child", "a")
-    assert shop.own.drain(shop.store.connection) == 1
-    shop.left(1)
-
-
 @each_driver
 def test_a_late_acknowledgement_is_ignored_unless_it_is_caught(shop):
     caught = []

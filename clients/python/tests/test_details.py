@@ -1,7 +1,6 @@
 """Lists, counts, details and results, through each driver."""
 
 import json
-from contextlib import closing
 from datetime import UTC, datetime, timedelta
 
 import drivers
@@ -201,18 +200,3 @@ def test_a_worker_keeps_the_result_of_the_attempt_that_succeeds(shop):
     # A call opens no transaction for its result, unless it is a member.
     admitted = shop.store.query(f"SELECT id FROM {shop.store.table('inbox')} WHERE consumer = 'outside'")
     assert len(admitted) == 2
-
-
-@on_sqlite
-def test_an_older_binarys_message_has_no_time_and_drops_its_result(driver, new_store):
-    store, sent_times = new_store("sqlite").prepare(), []
-
-    def export(_, __, context):
-        sent_times.append(context.sent_at)
-        context.set_result(1)
-
-    worker = sendoff.Worker(lambda: closing(driver.connect(store.url)), store=store.url)
-    worker.subscribe("export", "t", export)
-    with worker:
-        assert drivers.deliver_together(worker, "export", {"1": None}) == "applied"
-    assert (sent_times, store.query("SELECT 1 FROM sendoff_outbox_result")) == ([None], [])

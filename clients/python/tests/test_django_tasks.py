@@ -327,8 +327,8 @@ def test_bad_headers_enqueue_nothing(store, option):
     assert sendoff.testing.sent(store.connection) == []
 
 
-def test_the_body_is_that_of_the_first_release(store):
-    """Release 0.1.6 sends this body without a header, and its workers read no other."""
+def test_a_stored_body_without_a_header_still_runs(store):
+    """Tasks that wait in the outbox may have this body and no header."""
     body = {"task": f"{__name__}.write", "queue": "default", "args": [1], "kwargs": {"succeeds_at": 1}}
 
     with backend(keep_results=True):

@@ -1,7 +1,6 @@
 """What operators see of a handler's error."""
 
 import json
-import os
 import re
 from datetime import timedelta
 from http import HTTPStatus
@@ -87,13 +86,7 @@ STORED = [
 
 
 @among(SQLITE)
-@pytest.mark.parametrize("version", ["0.1.3", "0.1.4"])
-def test_either_protocol_stores_errors_without_values(shop, tmp_path, version):
-    # The client chooses the protocol by the version, and today's binary has both protocols.
-    binary = shop.own.binary = tmp_path / "sendoff"
-    real = os.environ["SENDOFF_TEST_BINARY"]
-    binary.write_text(f'#!/bin/sh\n[ "$1" = --version ] && echo sendoff {version} || exec "{real}" "$@"\n')
-    binary.chmod(0o755)
+def test_errors_are_stored_without_values(shop):
     value = 'secret\'s "secret" ' * 20
     shop.own.subscribe("s", "t", lambda _, message: STORED[int(message.id)][0](value), attempts_max=1)
     shop.send("t", *range(len(STORED)))
@@ -102,8 +95,8 @@ def test_either_protocol_stores_errors_without_values(shop, tmp_path, version):
     errors = quarantined(shop.store)
     for error, (_, expected) in zip(errors, STORED, strict=True):
         assert expected in error and "secret" not in error
-    # Only the relay's filter keeps names and the text after a value.
-    assert ("Field 'n' expected a number" in "".join(errors)) == (version != "0.1.3")
+    # The relay's filter keeps names and the text after a value.
+    assert "Field 'n' expected a number" in "".join(errors)
 
 
 @drivers.slow

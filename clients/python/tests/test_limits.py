@@ -4,7 +4,6 @@ import threading
 import time
 from collections import Counter
 from datetime import timedelta
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -151,15 +150,3 @@ def test_a_limit_refuses_a_wrong_type(fields: dict[str, Any]) -> None:
 def test_an_option_refuses_a_wrong_type(shop: Shop, options: dict[str, object]) -> None:
     with pytest.raises(sendoff.InvalidInput, match=f"{min(options)} must be"):
         shop.subscribe("sync", "t", ignore, **options)
-
-
-@on_sqlite
-@pytest.mark.parametrize("option", ["limit", "group_by", "group_limit"])
-def test_an_older_binary_is_refused_by_the_options_name(shop: Shop, tmp_path: Path, option: str) -> None:
-    shop.own.binary = tmp_path / "sendoff"
-    shop.own.binary.write_text("#!/bin/sh\necho sendoff 0.1.6\n")
-    shop.own.binary.chmod(0o755)
-    shop.subscribe("sync", "t", ignore, **{option: "tenant" if option == "group_by" else Limit("crm", running=1)})
-
-    with pytest.raises(sendoff.SendoffError, match=f'"sync" uses {option}, which needs sendoff 0.1.7'):
-        shop.own.start()

@@ -1,7 +1,6 @@
 """Schedules, `latest` and `continue_after_give_up`, in a worker and in a drain."""
 
 import asyncio
-import os
 import threading
 import time
 from contextlib import nullcontext, suppress
@@ -147,39 +146,8 @@ def test_mistakes_are_refused_by_name(connection, worker):
 
 
 @on_sqlite
-@pytest.mark.parametrize("feature", ["schedule", "latest", "wait", "continue_after_give_up"])
-def test_an_old_binary_is_refused_by_name(worker, tmp_path, feature):
-    old = tmp_path / "sendoff"
-    old.write_text("#!/bin/sh\necho sendoff 0.1.4\n")
-    old.chmod(0o755)
-    worker.binary = os.environ.get("SENDOFF_TEST_BINARY_0_1_4", old)
-    worker.subscribe("plain", "t", lambda *_: None, latest=False, wait=None, continue_after_give_up=False)
-    assert worker._program().protocol == 2
-    if feature == "schedule":
-        worker.schedule("new", lambda *_: None, every=SECOND)
-    else:
-        worker.subscribe("new", "t", lambda *_: None, **{feature: SECOND if feature == "wait" else True})
-    with pytest.raises(sendoff.SendoffError, match=f'subscriber "new" uses {feature}, which needs sendoff 0.1.5'):
-        wait(worker.start())
-
-
-@on_sqlite
-def test_period_max_needs_a_newer_binary_than_a_schedule(worker, tmp_path):
-    worker.binary = tmp_path / "sendoff"
-    worker.binary.write_text("#!/bin/sh\necho sendoff 0.1.5\n")
-    worker.binary.chmod(0o755)
-    worker.schedule("plain", lambda *_: None, every=SECOND, period_max=None)
-    assert worker._program().protocol == 3
-
-    worker.schedule("capped", lambda *_: None, every=SECOND, period_max=SECOND)
-    with pytest.raises(sendoff.SendoffError, match='subscriber "capped" uses period_max, which needs sendoff 0.1.6'):
-        worker.start()
-
-
-@on_sqlite
 def test_the_relay_gets_a_subscribers_broker(worker):
     worker.subscribe("billing", "orders", lambda *_: None, broker="stdout:")
-    assert worker._program().protocol == 4
 
     with pytest.raises(sendoff.SendoffError, match="the broker of subscriber"):
         worker.start()

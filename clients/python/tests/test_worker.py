@@ -10,6 +10,7 @@ import threading
 import time
 from contextlib import ExitStack, closing, suppress
 from datetime import timedelta
+from pathlib import Path
 
 import drivers
 import pytest
@@ -347,16 +348,12 @@ def test_other_topics_go_to_the_target(store, worker, tmp_path):
 
 
 def test_each_failure_to_start_is_one_clear_error(tmp_path):
-    old = tmp_path / "old"
-    old.write_text("#!/bin/sh\necho sendoff 0.1.2\n")
-    old.chmod(0o755)
     sqlite3.connect(tmp_path / "empty.db").execute("CREATE TABLE t (n)")
     store = f"sqlite:{tmp_path}/empty.db"
     for options, code, text in [
         ({}, "no_store", "SENDOFF_STORE"),
         ({"store": store, "binary": tmp_path / "missing"}, "binary", "cannot find"),
-        ({"store": store, "binary": "false"}, "binary", "cannot run"),
-        ({"store": store, "binary": old}, "binary", "0.1.3 or later"),
+        ({"store": store, "binary": "false"}, "relay", "did not start"),
         ({"store": store}, "relay", "migrate"),
         ({"store": "unknown://user:hunter2@127.0.0.1/"}, "relay", "did not start"),
         ({"store": store, "concurrency": 0}, "invalid", "concurrency"),
@@ -368,6 +365,20 @@ def test_each_failure_to_start_is_one_clear_error(tmp_path):
                 wait(worker.start())
             assert (raised.value.code, worker.running, "hunter2" in str(raised.value)) == (code, False, False)
             assert not any("hunter2" in repr(entry.locals) for entry in raised.traceback[1:])
+
+
+def test_a_binary_of_another_protocol_fails_the_start(tmp_path: Path) -> None:
+    binary = tmp_path / "sendoff"
+    # The real binary gets the line `start` with another version.
+    other_start = """head -n 1 | sed 's/"protocol": *6/"protocol":5/'"""
+    binary.write_text(f'#!/bin/sh\n{other_start} | "$SENDOFF_TEST_BINARY" "$@"\n')
+    binary.chmod(0o755)
+    worker = sendoff.Worker(pytest.fail, store=f"sqlite:{tmp_path}/shop.db", binary=binary)
+    worker.subscribe("s", "t", pytest.fail)
+
+    with pytest.raises(sendoff.SendoffError, match="speaks protocol 5, .* speaks 6; install version") as raised:
+        worker.start()
+    assert (raised.value.code, worker.running) == ("relay", False)
 
 
 def test_bad_subscriptions_are_refused():

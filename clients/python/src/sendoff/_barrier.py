@@ -226,7 +226,7 @@ def member_names(members: Iterable[Identifier]) -> list[str]:
 
 
 def _continuation_headers(headers: Mapping[str, str] | None) -> dict[str, str] | None:
-    """Returns None if there are none, because older schemas and relays refuse even an empty set."""
+    """Returns None if there are none."""
     if not isinstance(headers, Mapping | None):
         raise InvalidInput(f"the headers must be a mapping, not {type(headers).__name__}")
     if not headers:

@@ -20,12 +20,10 @@ _MEMBER_STATUS = {
     "mysql": "CASE m.state WHEN -1 THEN 'ok' WHEN -2 THEN 'failed' WHEN b.generation THEN 'pending' ELSE 'missing' END",
     "sqlite": "CASE WHEN m.missing THEN 'missing' WHEN m.ok THEN 'ok' WHEN NOT m.ok THEN 'failed' ELSE 'pending' END",
 }
-# An older schema lacks these columns, so their names then refer to `_FALLBACK`.
 _LATE = (
-    "(SELECT NULLIF(coalesce(final_outcome, last_failure), l.outcome) FROM sendoff_barrier_member l "
+    "(SELECT NULLIF(coalesce(l.final_outcome, l.last_failure), l.outcome) FROM sendoff_barrier_member l "
     "WHERE l.barrier = r.barrier AND l.name = r.name AND r.status <> 'ok')"
 )
-_FALLBACK = "(SELECT NULL AS final_outcome, NULL AS last_failure) fallback"
 # Takes the barrier's number and the name to start after. MySQL has a sentinel row with an empty name.
 _MEMBERS = "FROM sendoff_barrier b JOIN sendoff_barrier_member m ON m.barrier = b.no WHERE b.no = ? AND m.name > ?"
 
@@ -91,10 +89,7 @@ async def results(
     found = await _get(db, id, tenant)
 
     if db.dialect == "postgres":
-        # An older schema lacks the function.
-        function = db.name("barrier_late")
-        has_late = await db.query("SELECT 1 WHERE to_regproc(CAST(? AS text)) IS NOT NULL", function)
-        late = f"CASE WHEN status <> 'ok' THEN {function}(b.id, member_bytes, b.tenant) END" if has_late else "NULL"
+        late = f"CASE WHEN status <> 'ok' THEN {db.name('barrier_late')}(b.id, member_bytes, b.tenant) END"
         rows = await db.query(
             "SELECT member_bytes, status, CAST(jsonb_build_object('error', error, 'result', result) AS text), "
             f"CAST({late} AS text) AS late FROM (SELECT CAST(? AS text) AS id, CAST(? AS text) AS tenant) b, "
@@ -105,7 +100,7 @@ async def results(
         )
     else:
         page = f"SELECT m.barrier, m.name, {_MEMBER_STATUS[db.dialect]} AS status, m.outcome {_MEMBERS} ORDER BY m.name"
-        sql = f"SELECT r.name, r.status, r.outcome, {_LATE} AS late FROM ({page} LIMIT {limit}) r, {_FALLBACK}"
+        sql = f"SELECT r.name, r.status, r.outcome, {_LATE} AS late FROM ({page} LIMIT {limit}) r"
         rows = await db.query(f"{sql} ORDER BY r.name", found["no"], start.encode())
     return [_result(*row) for row in rows]
 

@@ -5,23 +5,15 @@ from typing import Any
 from . import _progress
 from ._drivers import Database, database, decode
 from ._message import Message, stored_body, stored_headers
-from ._schema import has_table
 from ._topics import compile_patterns
 from ._values import RESERVED_PREFIX, optional_instant
 
-_INBOX_TABLES = ["inbox", "inbox_claim", "inbox_quarantine"]
-_TABLES = ["outbox", "message_key", *_INBOX_TABLES, "barrier_evidence", "barrier_member", "barrier"]
-_MORE_TABLES = {"postgres": [], "mysql": ["blocker", "barrier_lock", "barrier_state"], "sqlite": ["barrier_group"]}
-# Older schemas lack these.
-_NEWER_TABLES = [
-    "outbox_fanned_out",
-    "outbox_delivery",
-    "outbox_outcome",
-    "outbox_activity",
-    "outbox_abort",
-    "outbox_result",
-    "barrier_result",
+_TABLES = [
+    *("outbox", "message_key", "inbox", "inbox_claim", "inbox_quarantine", "outbox_fanned_out", "outbox_delivery"),
+    *("outbox_outcome", "outbox_activity", "outbox_abort", "outbox_result"),
+    *("barrier_result", "barrier_evidence", "barrier_member", "barrier"),
 ]
+_MORE_TABLES = {"postgres": [], "mysql": ["blocker", "barrier_lock", "barrier_state"], "sqlite": ["barrier_group"]}
 
 
 async def sent(connection: Any, /, topic: str | None = None) -> list[Message]:
@@ -58,8 +50,7 @@ def _message(id: Any, source: Any, topic: Any, key: Any, headers: Any, body: Any
 async def reset(connection: Any, /) -> None:
     """Deletes all messages and deliveries in any state, used ids, inbox rows and barriers. It does not commit."""
     db = await database(connection)
-    for table in _MORE_TABLES[db.dialect] + _TABLES + _NEWER_TABLES:
-        if table not in _NEWER_TABLES or await has_table(db, db.name(table)):
-            await db.execute(f"DELETE FROM {db.name(table)}")
+    for table in _MORE_TABLES[db.dialect] + _TABLES:
+        await db.execute(f"DELETE FROM {db.name(table)}")
 
     _progress.forget_all()

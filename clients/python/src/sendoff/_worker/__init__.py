@@ -1,1 +1,1 @@
-"""Runs handlers inside the application, with the relay as a child process. See docs/reference/worker-protocol.md."""
+"""Runs handlers inside the application, with the relay as a child process. See docs/contributing/worker-protocol.md."""

@@ -47,7 +47,7 @@ class Worker(BaseWorker):
             await self._start()
 
     async def _start(self) -> None:
-        program = await asyncio.to_thread(self._program)
+        program = self._program()
         environment = await self._relay_environment()
         self._check_stopped()
         servers.warn_if_in_uwsgi_master()

@@ -22,9 +22,6 @@ async def run_task(db: Database, seq: int, message: Message) -> bool:
         batch = (message.key or "").removeprefix("barrier:")
         await call("apply", f"{text}, {text}, {text}", message.topic, batch, message.body.decode())
     elif task.get("act") == "ascend":
-        # The schema of 0.1.3 lacks the function.
-        if not await db.query(f"SELECT 1 WHERE to_regproc({text}) IS NOT NULL", db.name("barrier_ascend")):
-            return False
         await call("ascend", f"{text}, {text}", task.get("tenant", ""), task["barrier"])
     elif task.get("act") in ("deadline", "first_failure"):
         names, epoch = (task.get("tenant", ""), task["barrier"], task["incarnation"], task["act"]), int(task["epoch"])

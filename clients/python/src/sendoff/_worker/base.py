@@ -188,11 +188,8 @@ class BaseWorker:
     def _discard_dead_connections(self) -> object:
         return lost_connections.discard_dead(pools.owner(self._pool))
 
-    def _program(self) -> _binary.Program:
-        has_new_options = any(subscriber.has_new_options for subscriber in self._subscribers)
-        features = (feature for subscriber in self._subscribers for feature in subscriber.features)
-        newest = max(features, key=lambda feature: feature.protocol, default=None)
-        return _binary.find(self.binary, (0, 1, 4 if has_new_options else 3), newest)
+    def _program(self) -> str:
+        return _binary.find(self.binary)
 
     async def _pool_url(self, calls_hooks: bool = True) -> str | None:
         with suppress(Exception):
@@ -243,9 +240,7 @@ class BaseWorker:
         if self.running:
             raise InvalidInput("the worker is already running")
 
-    def _new_relay(
-        self, program: _binary.Program, environment: dict[str, str], resources: Resources, runners: Runners
-    ) -> Relay:
+    def _new_relay(self, program: str, environment: dict[str, str], resources: Resources, runners: Runners) -> Relay:
         for subscriber in self._subscribers:
             if self.around_transaction and subscriber.registration.pop("batch_max", 1) != 1:
                 log.warning(

@@ -3,39 +3,22 @@
 import json
 import os
 import platform
-import re
 import shutil
 import subprocess
 import sysconfig
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 from .._errors import SendoffError
 from . import sqlalchemy_url
 
 Path = str | os.PathLike[str]
 
-_VERSION_SECONDS_MAX = 10
 _RUN_SECONDS_MAX = 30
-# The release that added each protocol.
-_FIRST_VERSIONS = {2: (0, 1, 4), 3: (0, 1, 5), 4: (0, 1, 6), 5: (0, 1, 7)}
 _ADVICE = "install the sendoff-cli wheel of this client's version (it is not on PyPI), or set SENDOFF_BINARY"
 
 
-class Program(NamedTuple):
-    path: str
-    protocol: int
-
-
-class Feature(NamedTuple):
-    """A subscriber's option that a binary without that protocol would ignore."""
-
-    subscriber: str
-    option: str
-    protocol: int
-
-
-def find(given: Path | None, version_min: tuple[int, ...], feature: Feature | None = None) -> Program:
+def find(given: Path | None) -> str:
     named = os.fspath(given or os.environ.get("SENDOFF_BINARY", ""))
     if named:
         path = shutil.which(named)
@@ -49,32 +32,14 @@ def find(given: Path | None, version_min: tuple[int, ...], feature: Feature | No
                 f"a worker needs the sendoff binary, and there is none for {system} on {machine}", "binary"
             )
         raise SendoffError(f"cannot find the program {named or 'sendoff'}; {_ADVICE}", "binary")
-    try:
-        printed = subprocess.check_output([path, "--version"], stdin=subprocess.DEVNULL, timeout=_VERSION_SECONDS_MAX)
-    except (OSError, subprocess.SubprocessError) as error:
-        raise SendoffError(f"cannot run {path} ({error}); {_ADVICE}", "binary") from None
-    match = re.match(rb"sendoff (\d+)\.(\d+)\.(\d+)", printed)
-    version = tuple(map(int, match.groups())) if match else ()
-
-    if feature and version < (needed := _FIRST_VERSIONS[feature.protocol]):
-        uses = f'subscriber "{feature.subscriber}" uses {feature.option}'
-        raise SendoffError(f"{uses}, which needs sendoff {_dotted(needed)} or later; {_ADVICE}", "binary")
-    if version < version_min:
-        raise SendoffError(f"{path} is not sendoff {_dotted(version_min)} or later; {_ADVICE}", "binary")
-
-    usual_protocol = 2 if version >= _FIRST_VERSIONS[2] else 1
-    return Program(os.path.abspath(path), feature.protocol if feature else usual_protocol)
-
-
-def _dotted(version: tuple[int, ...]) -> str:
-    return ".".join(map(str, version))
+    return os.path.abspath(path)
 
 
 def run_worker(
-    program: Program, options: Sequence[str], purpose: str, variables: Mapping[str, str] | None = None
+    program: str, options: Sequence[str], purpose: str, variables: Mapping[str, str] | None = None
 ) -> dict[str, Any]:
     """Runs a `sendoff worker` that ends by itself, and returns its lines by their type."""
-    command = [program.path, "worker", *options]
+    command = [program, "worker", *options]
     try:
         done = subprocess.run(
             command,
@@ -84,6 +49,8 @@ def run_worker(
             timeout=_RUN_SECONDS_MAX,
             check=False,
         )
+    except OSError as error:
+        raise SendoffError(f"cannot run {program} ({error}); {_ADVICE}", "binary") from None
     except subprocess.TimeoutExpired:
         raise SendoffError(f"cannot {purpose} within {_RUN_SECONDS_MAX} s", "relay") from None
     parsed = (json.loads(line) for line in done.stdout.splitlines() if line.startswith(b"{"))

@@ -31,7 +31,7 @@ class Context:
     reason: str | None = None
     error: str | None = field(default=None, repr=False)
     attempts: int = 0
-    # When the message was sent, by the database's clock. It is None in `run_tick`, and with a binary before 0.1.7.
+    # When the message was sent, by the database's clock. It is None in `run_tick`.
     sent_at: datetime | None = field(default=None, kw_only=True)
     _transact: Callable[[Work], Any] | None = field(default=None, repr=False)
     # As JSON.

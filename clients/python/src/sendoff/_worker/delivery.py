@@ -18,7 +18,7 @@ from .._message import Message
 from .._once import Attempt, Enter
 from .._progress import Progress, Send
 from .._sockets import Server
-from .._values import optional_instant
+from .._values import instant
 from . import read_only
 from .checks import is_disconnected, may_be_outage
 from .context import Context, give_up_reason, start_span
@@ -61,12 +61,10 @@ class Delivery(Attempt):
             Message(one["id"], one["source"], one["topic"], one["key"], one["headers"], b64decode(one["body"]))
             for one in line["messages"]
         ]
-        self._seqs = [one.get("seq") for one in line["messages"]]
-        self._consumer = line.get("consumer", subscriber.name)
+        self._consumer = line["consumer"]
         self._contexts = [self._context(*pair) for pair in zip(self._messages, line["messages"], strict=True)]
         self._spans = [start_span(context, server) for context in self._contexts]
-        # The binary of 0.1.3 sends none.
-        self.claims = [(one["seq"], one["claim"]) for one in line["messages"] if "claim" in one]
+        self.claims = [(one["seq"], one["claim"]) for one in line["messages"]]
         self._send = send
         self._progress = progress
         self._calls = 0
@@ -82,14 +80,14 @@ class Delivery(Attempt):
         self._timeout: tuple[TimeoutError, Frames] | None = None
 
     def _context(self, message: Message, fields: Mapping[str, Any]) -> Context:
-        attempt, why = (fields.get("attempt", 1), fields.get("last_attempt", False)), fields.get("give_up", {})
+        attempt, why = (fields["attempt"], fields["last_attempt"]), fields.get("give_up", {})
         give_up = why.get("reason"), why.get("error"), why.get("attempts", 0)
-        sent_at = optional_instant(fields.get("sent_at_us"))
+        sent_at = instant(fields["sent_at_us"])
         return Context(self.subscriber.name, message, *attempt, threading.Event(), *give_up, sent_at=sent_at)
 
     def signal(self, seq: int | None = None) -> None:
         """Sets `context.cancelled` for the message with this seq, or for all messages."""
-        for own_seq, context in zip(self._seqs, self._contexts, strict=True):
+        for (own_seq, _), context in zip(self.claims, self._contexts, strict=True):
             if seq in (None, own_seq):
                 context.cancelled.set()
 
@@ -180,7 +178,7 @@ class Delivery(Attempt):
 
     async def keep_results(self, db: Database, applied: Sequence[Message]) -> None:
         for index, context in enumerate(self._contexts):
-            if (result := _storable_result(context)) is None or context.message not in applied:
+            if (result := context._result) is None or context.message not in applied:
                 continue
 
             seq, claim = self.claims[index]
@@ -277,7 +275,7 @@ class Delivery(Attempt):
     def _success(self) -> Mapping[str, object]:
         """If no transaction has stored the handler's result, the relay does."""
         has_committed = self._db is not None and self._db.committed
-        result = None if self.subscriber.transaction or has_committed else _storable_result(self._contexts[0])
+        result = None if self.subscriber.transaction or has_committed else self._contexts[0]._result
         return {"outcome": "applied"} if result is None else {"outcome": "applied", "result": result}
 
     def _record_progress(self, error: BaseException | None) -> None:
@@ -302,7 +300,7 @@ class Delivery(Attempt):
     def _report(self, error: BaseException, frames: Frames) -> Mapping[str, object]:
         """Logs a failure, and returns the fields of its result."""
         asked = verdict(error)
-        if isinstance(asked, RetryAfter) and self.claims:
+        if isinstance(asked, RetryAfter):
             after_ms = round(asked.delay.total_seconds() * 1000)
             return {
                 "outcome": "throttled" if asked.pause else "postponed",
@@ -327,11 +325,6 @@ class Delivery(Attempt):
             "detail": detail(error),
             "stack": stack[:_STACK_MAX],
         }
-
-
-def _storable_result(context: Context) -> str | None:
-    """A binary that does not send the message's time has no table for results."""
-    return None if context.sent_at is None else context._result
 
 
 def _lacks_connection(running: Collection[Delivery], limits: Limits, *, has_hung: bool) -> bool:

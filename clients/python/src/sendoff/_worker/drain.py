@@ -94,7 +94,6 @@ class _Drain(Attempt):
         self.worker_calls = 0
         self._has_called = False
         self._has_waited = False
-        self._has_details = False
         self._setup = setup
         self._attempt = _values.count("attempt", attempt, 2**31 - 1)
         self._connection = connection
@@ -206,10 +205,6 @@ class _Drain(Attempt):
 
     async def _apply_aborts(self, db: Database) -> Endings:
         """Returns the deliveries to skip. They are needed early, because an aborted message supersedes nothing."""
-        self._has_details = self._has_details or await records.has_details(db)
-        if not self._has_details:
-            return {}
-
         subscribers = self._setup.subscribers
         # A started worker does this itself.
         if self._setup.progress is None:
@@ -248,7 +243,7 @@ class _Drain(Attempt):
 
     async def _handle(self, seq: int, message: Message, subscribers: Sequence[Subscriber], known: Endings) -> None:
         async with self._step() as db:
-            start = await records.read_start(db, seq, self._has_details)
+            start = await records.read_start(db, seq)
             batch = await membership.batch_of(db, message)
             is_cancelled = start.is_aborted or (batch is not None and await membership.is_cancelled(db, batch))
         headers = {name: value for name, value in message.headers.items() if batch or name != BATCH_HEADER}
@@ -269,7 +264,7 @@ class _Drain(Attempt):
                 await self._record_result(seq, context, endings[name])
 
         async with self._step() as db:
-            await records.record_outcomes(db, seq, endings, start, self._has_details)
+            await records.record_outcomes(db, seq, endings, start)
             await records.delete_message(db, seq)
             if batch:
                 error = next((ending.member_error for ending in endings.values() if ending.reason), None)
@@ -278,7 +273,7 @@ class _Drain(Attempt):
 
     async def _record_result(self, seq: int, context: Context, ending: Ending) -> None:
         """It cannot wait for the outcomes, because the next subscriber's error would end the drain."""
-        if self._has_details and ending.outcome == "handled" and context._result is not None:
+        if ending.outcome == "handled" and context._result is not None:
             async with self._step() as db:
                 await records.record_result(db, seq, context.subscriber, context._result)
 
@@ -328,6 +323,6 @@ class _Drain(Attempt):
 
 
 def _is_internal(message: Message) -> bool:
-    # Release 0.1.3 stored deliveries as such copies.
+    # A copy that is stored for one subscriber is left to a started worker, which delivers it.
     is_copy = message.topic.startswith(_COPY_PREFIX) and message.source.startswith(_COPY_PREFIX)
     return is_copy or message.topic.startswith(RESERVED_PREFIX)

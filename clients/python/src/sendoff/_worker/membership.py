@@ -24,8 +24,7 @@ async def batch_of(db: Database, message: Message) -> str | None:
 async def is_cancelled(db: Database, batch: str) -> bool:
     """Whether the batch or one of its ancestors is cancelled."""
     own = _of_barrier(db, "CASE WHEN state = 'cancelled' OR cancellation IS NOT NULL THEN 1 END")
-    # The schema of 0.1.4 lacks that column, so the name then refers to the outer one.
-    sql = f"SELECT {own} AS own, {_of_barrier(db, 'parent_id')} AS parent FROM (SELECT NULL AS cancellation) fallback"
+    sql = f"SELECT {own} AS own, {_of_barrier(db, 'parent_id')} AS parent"
     for _ in range(_DEPTH_MAX):
         [(cancelled, parent)] = await db.query(sql, batch, batch)
         if cancelled or not parent:

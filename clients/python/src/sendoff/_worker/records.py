@@ -9,11 +9,10 @@ from typing import Literal, NamedTuple
 
 from .._drivers import Database, Row, decode, mysql_code
 from .._outbox import NOW
-from .._schema import has_table
 from .._values import instant
 from .subscriber import Subscriber
 
-_MYSQL_DENIED_OR_MISSING = (1142, 1143, 1146)
+_MYSQL_DENIED = (1142, 1143)
 
 
 class Ending(NamedTuple):
@@ -55,11 +54,6 @@ async def already_admitted(db: Database, subscribers: Sequence[Subscriber]) -> E
     }
 
 
-async def has_details(db: Database) -> bool:
-    """Whether the schema has aborts, results and the further times of outcomes, which one migration added."""
-    return await has_table(db, db.name("outbox_abort"))
-
-
 async def aborted_messages(db: Database, condition: str = "1 = 1") -> set[int]:
     """Returns the seqs of the aborted messages that are in the outbox."""
     sql = (
@@ -69,7 +63,7 @@ async def aborted_messages(db: Database, condition: str = "1 = 1") -> set[int]:
     return {seq for (seq,) in await _if_allowed(db, "SELECT", "outbox_abort", sql)}
 
 
-async def read_start(db: Database, seq: int, with_details: bool) -> Start:
+async def read_start(db: Database, seq: int) -> Start:
     is_message = f"o.seq = {int(seq)}"
     times = f"{_microseconds(db, 'o.created_at')} AS sent_at, {_microseconds(db, NOW[db.dialect])} AS started_at"
     rows = await db.query(f"SELECT {times} FROM {db.name('outbox')} o WHERE {is_message}")
@@ -77,7 +71,7 @@ async def read_start(db: Database, seq: int, with_details: bool) -> Start:
         return Start()
 
     [(sent_at, now)] = rows
-    return Start(instant(sent_at), int(now), with_details and bool(await aborted_messages(db, is_message)))
+    return Start(instant(sent_at), int(now), bool(await aborted_messages(db, is_message)))
 
 
 async def has_untried_deliveries(db: Database, subscribers: Sequence[Subscriber]) -> bool:
@@ -92,15 +86,15 @@ async def has_untried_deliveries(db: Database, subscribers: Sequence[Subscriber]
     return bool(await _if_allowed(db, "SELECT", "outbox_delivery", f"{sql} LIMIT 1"))
 
 
-async def record_outcomes(
-    db: Database, seq: int, endings: Mapping[str, Ending], start: Start, with_details: bool
-) -> None:
+async def record_outcomes(db: Database, seq: int, endings: Mapping[str, Ending], start: Start) -> None:
     """Call it while the message is in the outbox."""
     for subscriber, ending in endings.items():
-        columns = {"sent_at": _delivery_time(db), "attempts": str(ending.failed_attempts)}
-        if with_details:
-            columns["created_at"] = f"CASE WHEN o.due_at > o.created_at THEN {_microseconds(db, 'o.created_at')} END"
-        if with_details and ending.outcome in ("handled", "discarded"):
+        columns = {
+            "sent_at": _delivery_time(db),
+            "attempts": str(ending.failed_attempts),
+            "created_at": f"CASE WHEN o.due_at > o.created_at THEN {_microseconds(db, 'o.created_at')} END",
+        }
+        if ending.outcome in ("handled", "discarded"):
             columns["started_at"] = str(start.now_microseconds or "NULL")
 
         failures = json.dumps([{"error": ending.error}]) if ending.error else None
@@ -201,11 +195,9 @@ def _names(subscribers: Sequence[Subscriber]) -> str:
 async def _if_allowed(
     db: Database, privilege: Literal["SELECT", "INSERT", "UPDATE"], table: str, sql: str, *parameters: object
 ) -> list[Row]:
-    """A drain also works for a role without the privilege, and on an older schema without the table."""
-    allowed = f"SELECT 1 WHERE has_table_privilege(to_regclass('{db.name(table)}'), '{privilege}')"
+    """A drain also works for a role without the privilege."""
+    allowed = f"SELECT 1 WHERE has_table_privilege('{db.name(table)}', '{privilege}')"
     if db.dialect == "postgres" and not await db.query(allowed):
-        return []
-    if db.dialect == "sqlite" and not await has_table(db, db.name(table)):
         return []
 
     try:
@@ -213,6 +205,6 @@ async def _if_allowed(
             return await db.query(sql, *parameters)
         await db.execute(sql, *parameters)
     except Exception as error:
-        if mysql_code(error) not in _MYSQL_DENIED_OR_MISSING:
+        if mysql_code(error) not in _MYSQL_DENIED:
             raise
     return []

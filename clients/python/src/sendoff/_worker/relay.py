@@ -7,7 +7,6 @@ import os
 import threading
 import time
 from collections.abc import Mapping, Sequence
-from functools import partial
 from typing import Any
 from weakref import WeakValueDictionary
 
@@ -16,17 +15,16 @@ from .._errors import SendoffError
 from .._log import log
 from .._progress import Progress
 from . import forks, servers
-from .binary import Program
 from .call import Call
 from .child import GRACE_SECONDS, Child
 from .delivery import Delivery
 from .pool_link import PoolLink
 from .subscriber import Subscriber
-from .summary import until_quote
 from .tasks import Tasks
 from .threads import Threads
 from .watchdog import Watchdog
 
+_PROTOCOL = 6
 # gunicorn kills a process that takes 30 s to boot.
 _START_SECONDS_MAX = 10
 _RESTART_SECONDS_FIRST = 0.2
@@ -43,7 +41,7 @@ class Relay:
 
     def __init__(
         self,
-        program: Program,
+        program: str,
         pool: PoolLink,
         concurrency: int,
         subscribers: Sequence[Subscriber],
@@ -58,7 +56,7 @@ class Relay:
         self._subscribers = {subscriber.name: subscriber for subscriber in subscribers}
         self._greeting = {
             "type": "start",
-            "protocol": program.protocol,
+            "protocol": _PROTOCOL,
             "concurrency": concurrency,
             "heartbeat": True,
             "pool": pool.description,
@@ -160,7 +158,7 @@ class Relay:
         with self._spawning:
             if self._stopping.is_set():
                 return "the worker was stopped"
-            child = self._child = Child([self._program.path, "worker"], self._pool.environment)
+            child = self._child = Child([self._program, "worker"], self._pool.environment)
             child.send({**self._greeting, "log": log.is_configured})
 
         failure = None
@@ -188,9 +186,8 @@ class Relay:
                 subscriber = self._subscribers[line["subscriber"]]
                 if "give_up" in line["messages"][0]:
                     subscriber = subscriber.giving_up or subscriber
-                send = child.send if self._program.protocol > 1 else partial(_send_without_values, child)
                 kind = Delivery if subscriber.transaction else Call
-                delivery = kind(subscriber, line, send, self._pool.server, self.progress)
+                delivery = kind(subscriber, line, child.send, self._pool.server, self.progress)
                 self._deliveries[line["id"]] = delivery
                 self._runners[subscriber.transaction].deliver(delivery)
             case "abort" | "abort_message":
@@ -200,9 +197,7 @@ class Relay:
                 if isinstance(waiting := self._deliveries.get(line["id"]), Call):
                     waiting.grant_turn()
             case "ready":
-                # The binary of 0.1.3 would not answer a drain.
-                if self._program.protocol > 1:
-                    self.progress.relay_is_ready(child.send)
+                self.progress.relay_is_ready(child.send)
                 self._has_started = self._is_healthy = True
                 self._settled.set()
             case "drained":
@@ -214,15 +209,10 @@ class Relay:
             case "credentials":
                 child.send({"type": "credentials", "url": self._pool.refresh_url()})
             case "log":
-                _forward(line["level"], line["message"], line.get("fields", {}))
+                _forward(line["level"], line["message"], line["fields"])
             case "error":
                 return str(line["error"])
         return None
-
-
-def _send_without_values(child: Child, fields: Mapping[str, Any]) -> None:
-    """With protocol 1, the relay stores an error as it is."""
-    child.send({**fields, "error": until_quote(fields["error"])} if "error" in fields else fields)
 
 
 def _forward(level: str, message: str, fields: Mapping[str, object]) -> None:

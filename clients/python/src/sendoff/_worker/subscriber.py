@@ -10,7 +10,6 @@ from .._drivers import Isolation
 from .._errors import InvalidInput
 from .._once import Consumer
 from .._topics import compile_patterns
-from .binary import Feature
 from .limit import Limit, limit_fields
 from .parameters import Parameters
 from .tick import Timing
@@ -20,19 +19,6 @@ Handler = Callable[..., object]
 TRANSACTION_MAX = timedelta(minutes=30)
 _DAY = timedelta(days=1)
 _MILLISECOND = timedelta(milliseconds=1)
-# The protocol that added each field.
-_PROTOCOLS = {
-    "schedule": 3,
-    "latest": 3,
-    "wait_ms": 3,
-    "continue_after_give_up": 3,
-    "period_max_ms": 4,
-    "broker": 4,
-    "discard_after_ms": 5,
-    "limit": 5,
-    "group_by": 5,
-    "group_limit": 5,
-}
 
 
 class Options(TypedDict, total=False):
@@ -78,15 +64,12 @@ class Subscriber(Consumer):
         if not patterns and schedule is None:
             raise InvalidInput("a subscriber needs a topic pattern")
         self._topics = compile_patterns(patterns)
-        fields, newer = _fields(options), _newer_fields(options, schedule)
-        self.registration = {"name": self.name, "topics": patterns, **fields, **newer}
+        fields = _fields(options)
+        self.registration = {"name": self.name, "topics": patterns, **fields, **_relay_fields(options, schedule)}
         self.schedule = schedule
-        self.features = [Feature(self.name, field.removesuffix("_ms"), _PROTOCOLS[field]) for field in newer]
         self.transaction = options.get("transaction", True)
         self.timeout = fields["timeout_ms"] / 1000
         self.attempts_max = fields.get("attempts_max")
-        # The binary of 0.1.3 would ignore them.
-        self.has_new_options = bool(fields.keys() - {"timeout_ms", "batch_max", "attempts_max"})
         self.isolation = options.get("isolation")
         self.parameters = Parameters(name, handler, self.transaction)
         inherited = Options(isolation=self.isolation)
@@ -131,8 +114,8 @@ def _fields(options: Options) -> dict[str, int]:
     return fields
 
 
-def _newer_fields(options: Options, schedule: Timing | None) -> dict[str, object]:
-    """Returns only those in use, so that other workers still run on an older binary. The binary checks them."""
+def _relay_fields(options: Options, schedule: Timing | None) -> dict[str, object]:
+    """Returns the options in use whose values the relay checks."""
     fields = {
         "schedule": schedule,
         "broker": options.get("broker"),

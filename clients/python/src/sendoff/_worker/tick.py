@@ -37,7 +37,7 @@ def decode_tick(message: Message) -> Tick:
     return Tick(*(datetime.fromisoformat(body[name]) for name in ("at", "since")))
 
 
-def make_tick(program: binary.Program, name: str, schedule: Timing, at: datetime, since: datetime | None) -> Message:
+def make_tick(program: str, name: str, schedule: Timing, at: datetime, since: datetime | None) -> Message:
     """Asks the binary, so that a test checks the schedule and gets the same message as a worker."""
     request = {"name": name, "schedule": schedule, "at": _instant("at", at)}
     if since is not None:

@@ -24,7 +24,7 @@ _CLASS_NAME = re.compile(r"(\w+(?:\.\w+)*)(?::|$)")
 
 @dataclass
 class Call:
-    """The body of a task's message. Older workers read it too."""
+    """The body of a task's message. Bodies that wait in the outbox must stay readable."""
 
     task: str
     queue: str
