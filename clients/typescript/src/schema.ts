@@ -152,7 +152,7 @@ function* version(dialect: Dialect): Operation<number> {
   return Number(row?.["version"]);
 }
 
-export function* hasTable(dialect: Dialect, table: string): Operation<boolean> {
+function* hasTable(dialect: Dialect, table: string): Operation<boolean> {
   const exists = {
     postgres: "SELECT 1 AS found WHERE to_regclass(?::text) IS NOT NULL",
     mysql: "SELECT 1 AS found FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = ?",

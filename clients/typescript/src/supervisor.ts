@@ -183,9 +183,8 @@ export class Supervisor implements Supervision {
     }
   }
 
-  /** Without claims, the binary and the schema are those of 0.1.3. */
   #limiting(limitMs: number): string {
-    return this.claims.length > 0 ? `SELECT ${POSTGRES_SESSION}, ${recordingCall(this.#keys, limitMs)} AS added` : postgresLimits(limitMs);
+    return `SELECT ${POSTGRES_SESSION}, ${recordingCall(this.#keys, limitMs)} AS added`;
   }
 
   *#open({ dialect }: AsyncDriver): Operation<Row | undefined> {
@@ -210,14 +209,6 @@ export class Supervisor implements Supervision {
 }
 
 /** Has the server end the transaction even if nothing more reaches it. The application's own limits stay if they are lower. */
-function postgresLimits(limitMs: number): string {
-  const lower = (name: string, ms: number): string =>
-    `set_config('${name}', least(nullif(date_part('epoch', current_setting('${name}')::interval), 0) * 1000, ${ms})::int::text, true)`;
-  return `SELECT ${POSTGRES_SESSION},
-    ${lower("statement_timeout", limitMs)} AS busy, ${lower("idle_in_transaction_session_timeout", limitMs)} AS idle,
-    CASE WHEN version() ~ 'linux|darwin|bsd' THEN ${lower("client_connection_check_interval", CHECK_MS)} END AS closed`;
-}
-
 /**
  * For a driver that hides its connection, whose rollback would wait for a running statement. Until `done` settles, this
  * cancels the session's statements whenever the pool has a connection to spare.

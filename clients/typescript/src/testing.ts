@@ -4,7 +4,6 @@ import type { Connection, Returned } from "./connection.js";
 import type { Dialect } from "./drivers/driver.js";
 import { buildMessage, type Message } from "./message.js";
 import { execute, qualified, run } from "./operation.js";
-import { hasTable } from "./schema.js";
 import { parseSecrets, sign, webhookId } from "./signature.js";
 import { readOutbox, type SentMessage } from "./stored.js";
 import { matches } from "./topics.js";
@@ -14,14 +13,15 @@ import { forgetAllProgress } from "./worker/progress.js";
 
 export type { SentMessage };
 
-const TABLES = ["outbox", "message_key", "inbox", "inbox_claim", "inbox_quarantine", "barrier_evidence", "barrier_member"];
+const TABLES = [
+  "outbox", "message_key", "inbox", "inbox_claim", "inbox_quarantine", "outbox_fanned_out", "outbox_delivery", "outbox_outcome",
+  "outbox_activity", "outbox_abort", "outbox_result", "barrier_result", "barrier_evidence", "barrier_member",
+];
 const MORE_TABLES: Record<Dialect, string[]> = {
   postgres: ["barrier"],
   mysql: ["barrier_state", "barrier", "barrier_lock", "blocker"],
   sqlite: ["barrier_group", "barrier"],
 };
-/** The schema of 0.1.3 lacks these. */
-const NEWER_TABLES = ["outbox_fanned_out", "outbox_delivery", "outbox_outcome", "outbox_activity", "outbox_abort", "outbox_result", "barrier_result"];
 
 /** Lists the messages that are in the outbox, in the order they were sent. `topic` may be a pattern. A relay removes those that it publishes. */
 export function sent<C extends Connection>(connection: C, filter: { topic?: string } = {}): Returned<C, SentMessage[]> {
@@ -35,10 +35,7 @@ export function sent<C extends Connection>(connection: C, filter: { topic?: stri
 /** Deletes all messages and deliveries, quarantined ones too, inbox records and barriers, so that their ids can be used again. */
 export function reset<C extends Connection>(connection: C): Returned<C, void> {
   return run(connection, function* (dialect) {
-    for (const name of [...TABLES, ...MORE_TABLES[dialect], ...NEWER_TABLES]) {
-      const table = qualified(dialect, name);
-      if (!NEWER_TABLES.includes(name) || (yield* hasTable(dialect, table))) yield* execute(`DELETE FROM ${table}`);
-    }
+    for (const name of [...TABLES, ...MORE_TABLES[dialect]]) yield* execute(`DELETE FROM ${qualified(dialect, name)}`);
 
     forgetAllProgress();
   });

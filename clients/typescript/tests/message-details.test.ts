@@ -1,15 +1,13 @@
 // Lists, counts, results and times, through every driver.
 
 import assert from "node:assert/strict";
-import { writeFileSync } from "node:fs";
-import { join } from "node:path";
 import { describe, test } from "node:test";
 import { inspect } from "node:util";
 import { barrier, cancel, countMessages, listMessages, messageDetails } from "sendoff";
 import type { AttemptContext, Connection, ListOptions, MessagePage } from "sendoff";
 import { allDrivers, drivers } from "./drivers.ts";
-import { binary, count, until } from "./support.ts";
-import { folder, shop } from "./worker-support.ts";
+import { count, until } from "./support.ts";
+import { shop } from "./worker-support.ts";
 
 const NONE = { quarantined: 0, retrying: 0, running: 0, waiting: 0, delayed: 0, discarded: 0, skipped: 0, superseded: 0, handled: 0 };
 const READ_ONLY = { postgres: "SET TRANSACTION READ ONLY", mysql: "START TRANSACTION READ ONLY", sqlite: "PRAGMA query_only = ON" };
@@ -157,24 +155,6 @@ describe("tracking messages", { concurrency: 3 }, () => {
       assert.deepEqual(subscribers.map(({ attempts, result }) => [attempts, result]), [[2, null], [2, null]]);
     });
   }
-
-  test("with a binary that sends no time, a result is dropped", async (t) => {
-    const { worker, client, send } = await shop(t, sqlite);
-    const older = join(folder(t), "sendoff");
-    writeFileSync(older, `#!/bin/sh\n"${binary}" "$@" | while read -r line; do printf '%s\\n' "$line" | sed s/sent_at_us/unknown/; done\n`, { mode: 0o755 });
-    await send({ topic: "t", id: "a" });
-
-    const sentAts: unknown[] = [];
-    function work(_: unknown, __: unknown, { setResult, sentAt }: AttemptContext): void {
-      sentAts.push(sentAt);
-      setResult(1);
-    }
-    await worker({ binary: older }).subscribe("atomic", "t", work).subscribe("call", "t", work, { transaction: false }).start();
-
-    await until("both have ended", async () => (await countMessages(client.pool)).counts.handled === 2, 20);
-    const { subscribers } = (await messageDetails(client.pool, "a"))!;
-    assert.deepEqual([sentAts, subscribers.map(({ result }) => result)], [[undefined, undefined], [null, null]]);
-  });
 
   test("a count that stops early says so", async (t) => {
     const { client, send } = await shop(t, sqlite);

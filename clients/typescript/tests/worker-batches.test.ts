@@ -185,18 +185,6 @@ describe("batches", { concurrency: 3 }, () => {
     assert.deepEqual(await db.query("SELECT id, total::int FROM sendoff.barrier ORDER BY id"), [{ id: "b", total: 1 }, { id: "parent", total: 0 }]);
   });
 
-  test("drain leaves a child's report to the relay if the schema is older", async (t) => {
-    const { worker, client, db, record, left } = await shop(t, postgres);
-    await client.transaction((tx) => barrier.create(tx, "parent", ["a"]));
-    await client.transaction((tx) => barrier.create(tx, "child", ["a"], { parent: "parent", continueWith: "done" }));
-    const reporting = worker().subscribe("report", "done", record("report"));
-    await reporting.drain();
-    await db.query("DROP FUNCTION sendoff.barrier_ascend");
-    await client.transaction((tx) => barrier.ack(tx, "child", "a"));
-    assert.equal(await reporting.drain(), 1);
-    await left(1);
-  });
-
   test("a handler can still catch a late acknowledgement", async (t) => {
     const { worker, client, send } = await shop(t, postgres);
     await client.transaction((tx) => barrier.create(tx, "b", ["a"]));

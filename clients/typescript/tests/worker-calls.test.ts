@@ -197,7 +197,7 @@ test("a bad option is refused by name", () => {
 /** Returns what a worker tells its relay about the store and the pool. */
 async function toldToRelay(t: TestContext, pool: Connection, store?: string): Promise<string> {
   const binary = join(folder(t), "relay");
-  writeFileSync(binary, `#!/bin/sh\n[ $1 = worker ] || echo sendoff 0.1.4\nprintf %s "$SENDOFF_STORE$SENDOFF_POOL_URL$SENDOFF_POOL_TLS" >"$0.url"\n`, { mode: 0o755 });
+  writeFileSync(binary, `#!/bin/sh\nprintf %s "$SENDOFF_STORE$SENDOFF_POOL_URL$SENDOFF_POOL_TLS" >"$0.url"\n`, { mode: 0o755 });
 
   await assert.rejects(new Worker(pool, { binary, store }).subscribe("a", "t", () => {}).start(), /before it was ready/);
   return readFileSync(`${binary}.url`, "utf8");

@@ -1,14 +1,12 @@
 // Limits that all workers share, and groups that take turns.
 
 import assert from "node:assert/strict";
-import { writeFileSync } from "node:fs";
-import { join } from "node:path";
 import { describe, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import type { Delivery, Limit, Message } from "sendoff";
 import { drivers } from "./drivers.ts";
 import { until } from "./support.ts";
-import { folder, shop } from "./worker-support.ts";
+import { shop } from "./worker-support.ts";
 
 const [postgres, , sqlite] = drivers;
 const ONE_AT_ONCE: Limit = { name: "crm", running: 1 };
@@ -110,16 +108,5 @@ describe("limits and groups", { concurrency: 3 }, () => {
     ];
 
     for (const [options, reason] of refusals) assert.throws(() => worker().subscribe("sync", "t", ignore, options), reason);
-  });
-
-  test("an older binary is refused by the option's name", async (t) => {
-    const { worker } = await shop(t, sqlite);
-    const binary = join(folder(t), "sendoff");
-    writeFileSync(binary, "#!/bin/sh\necho sendoff 0.1.6\n", { mode: 0o755 });
-
-    for (const options of [{ limit: ONE_AT_ONCE }, { groupBy: "tenant" }, { groupLimit: ONE_AT_ONCE }]) {
-      const reason = new RegExp(`subscriber "sync" uses ${Object.keys(options)[0]}, which needs sendoff 0.1.7 or later`);
-      await assert.rejects(worker({ binary }).subscribe("sync", "t", ignore, options).start(), reason);
-    }
   });
 });

@@ -1,15 +1,14 @@
 // What reaches the application's logger, and what operators see of an error.
 
 import assert from "node:assert/strict";
-import { readFileSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { readFileSync } from "node:fs";
 import { PassThrough } from "node:stream";
 import { test } from "node:test";
 import { format } from "node:util";
 import type { Connection, Logger } from "sendoff";
 import { allDrivers, drivers } from "./drivers.ts";
-import { binary, isFull, until } from "./support.ts";
-import { folder, recordingLogger, shop } from "./worker-support.ts";
+import { isFull, until } from "./support.ts";
+import { recordingLogger, shop } from "./worker-support.ts";
 
 process.env["SENDOFF_LOG_LEVEL"] = "warn";
 const [postgres, , sqlite] = drivers;
@@ -84,17 +83,6 @@ for (const driver of await allDrivers()) {
     assert.match(String((await db.query(`SELECT stack FROM ${deliveries}`))[0]["stack"]), /writeInvoice/);
   });
 }
-
-test("in protocol 1, which has no filter, the client removes a database's values", async (t) => {
-  const { worker, client, send, left, json } = await shop(t, postgres);
-  const old = join(folder(t), "sendoff");
-  writeFileSync(old, `#!/bin/sh\n[ $1 = worker ] && exec "${binary}" worker\necho sendoff 0.1.3\n`, { mode: 0o755 });
-  const one = worker({ binary: old, logger: recordingLogger().logger });
-  await one.subscribe("s", "t", (tx) => client.execute(tx, "SELECT 'secret'::integer"), { attemptsMax: 1 }).start();
-  await send({ topic: "t" });
-  await left(1, "quarantined_at IS NOT NULL");
-  assert.equal((await json("messages", "list")).messages[0].last_error, "error: invalid input syntax for type integer: ... (22P02)");
-});
 
 test("a SQLite connection without a busy timeout gets a warning", async (t) => {
   const { worker, client } = await shop(t, sqlite);

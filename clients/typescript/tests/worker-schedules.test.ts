@@ -1,15 +1,13 @@
-// Schedules, and the other options of protocols 3 to 5.
+// Schedules, and the options that the relay checks.
 
 import assert from "node:assert/strict";
-import { writeFileSync } from "node:fs";
-import { join } from "node:path";
 import { describe, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { barrier, Reject, send, sendInOwnTransaction, type Tick } from "sendoff";
 import { allDrivers, drivers, relayDrivers } from "./drivers.ts";
 import { count, isFull, until } from "./support.ts";
 import { exporter } from "./tracing.ts";
-import { folder, shop } from "./worker-support.ts";
+import { shop } from "./worker-support.ts";
 
 const [postgres, mysql, sqlite] = drivers;
 const everyDriver = isFull ? await allDrivers() : [sqlite];
@@ -111,33 +109,7 @@ describe("with a relay", { concurrency: 3 }, () => {
     assert.throws(() => worker().schedule("report", WEEKDAYS, ignore, { periodMaxMs: NaN }), /periodMaxMs/);
     assert.throws(() => worker().schedule("report", { ...WEEKDAYS, timezone: "UTC" } as never, ignore), /timezone/);
     assert.throws(() => worker().schedule("report", WEEKDAYS, async () => {}), /must not be async/);
-  });
-
-  test("an older binary is refused by the feature's name", async (t) => {
-    const { worker } = await shop(t, sqlite);
-    const binary = join(folder(t), "sendoff");
-    const refusal = (feature: string) => ({ code: "invalid", message: new RegExp(`^subscriber "s" uses ${feature}, which needs sendoff 0.1.5 or later`) });
-    for (const version of ["0.1.3", "0.1.4"]) {
-      writeFileSync(binary, `#!/bin/sh\necho sendoff ${version}\n`, { mode: 0o755 });
-      const scheduled = worker({ binary }).schedule("s", WEEKDAYS, ignore, { transaction: false });
-      await assert.rejects(scheduled.start(), refusal("schedule"));
-      await assert.rejects(scheduled.runTick("s", { at: MONDAY }), refusal("schedule"));
-      for (const options of [{ latest: true }, { waitMs: 0 }, { continueAfterGiveUp: true }]) {
-        await assert.rejects(worker({ binary }).subscribe("s", "t", ignore, options).start(), refusal(Object.keys(options)[0]));
-      }
-    }
-
-    writeFileSync(binary, "#!/bin/sh\necho sendoff 0.1.5\n");
-    const capped = worker({ binary }).schedule("plain", WEEKDAYS, ignore).schedule("s", WEEKDAYS, ignore, { periodMaxMs: 1000 });
-    await assert.rejects(capped.start(), /subscriber "s" uses periodMaxMs, which needs sendoff 0.1.6 or later/);
-
-    const remote = { broker: "stdout:" };
-    await assert.rejects(worker({ binary }).subscribe("s", "t", ignore, remote).start(), /uses broker, which needs sendoff 0.1.6/);
-    await assert.rejects(worker().subscribe("s", "t", ignore, remote).start(), /the broker of subscriber/);
-
-    writeFileSync(binary, "#!/bin/sh\necho sendoff 0.1.6\n");
-    const expiring = worker({ binary }).subscribe("remote", "t", ignore, remote).schedule("s", WEEKDAYS, ignore, { discardAfterMs: 1000 });
-    await assert.rejects(expiring.start(), /subscriber "s" uses discardAfterMs, which needs sendoff 0.1.7 or later/);
+    await assert.rejects(worker().subscribe("s", "t", ignore, { broker: "stdout:" }).start(), /the broker of subscriber/);
     await assert.rejects(worker().subscribe("s", "t", ignore, { discardAfterMs: 999 }).start(), /discard_after_ms/);
     assert.throws(() => worker().subscribe("s", "t", ignore, { discardAfterMs: NaN }), /discardAfterMs must be a whole number/);
   });

@@ -270,15 +270,24 @@ test("a worker runs with the roles that the manual names, and a relay's role mak
   await left(1, "subscriber = 'billing'");
 });
 
-test("a missing or old binary, or a missing store, gives one clear error", async (t) => {
+test("a missing binary or store gives one clear error", async (t) => {
   const { worker } = await shop(t, postgres);
-  const old = join(folder(t), "sendoff");
-  writeFileSync(old, "#!/bin/sh\necho sendoff 0.1.2\n", { mode: 0o755 });
-  const start = (options: object) => worker(options).subscribe("s", ">", () => {}).start();
-  await assert.rejects(start({ binary: `${old}-absent` }), { code: "binary", message: /was not found; install sendoff-cli/ });
-  await assert.rejects(start({ binary: old }), { code: "binary", message: /is version 0\.1\.2; install/ });
+  const absent = worker({ binary: join(folder(t), "absent") }).schedule("s", { everyMs: 1000 }, () => {});
+  const notFound = { code: "binary", message: /was not found; install sendoff-cli/ };
+  await assert.rejects(absent.start(), notFound);
+  await assert.rejects(absent.runTick("s", { at: new Date() }), notFound);
   const hidden = new Worker({ dialect: "postgres", execute: assert.fail, transaction: assert.fail }, { binary });
   await assert.rejects(hidden.subscribe("s", ">", () => {}).start(), { code: "relay", message: /no store is configured/ });
+});
+
+test("a binary of another protocol fails the start", async (t) => {
+  const { worker } = await shop(t, postgres);
+  const other = join(folder(t), "sendoff");
+  // The real binary gets the line `start` with another version.
+  writeFileSync(other, `#!/bin/sh\nhead -n 1 | sed 's/"protocol":6/"protocol":5/' | "${binary}" "$@"\n`, { mode: 0o755 });
+
+  const refused = worker({ binary: other }).subscribe("s", ">", () => {});
+  await assert.rejects(refused.start(), { code: "relay", message: /speaks protocol 5, .* speaks 6; install version/ });
 });
 
 test("a platform without a binary is named", async (t) => {

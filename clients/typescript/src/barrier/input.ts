@@ -156,7 +156,7 @@ export function checkPlan(members: string[], options: CreateOptions): Fields {
   };
 }
 
-/** Returns undefined if there are none, because older relays and schemas do not know the field. */
+/** Returns undefined if there are none. */
 function checkContinuationHeaders({ headers }: CreateOptions): Record<string, string> | undefined {
   const entries = headerEntries(headers);
   const checked = checkHeaders(entries);

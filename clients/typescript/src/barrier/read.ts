@@ -70,19 +70,15 @@ export function results<C extends Connection>(db: C, id: Identifier, options: Sc
 
 function* resultRows(dialect: Dialect, { id, tenant }: Address): Operation<Row[]> {
   if (dialect !== "postgres") {
-    // An older schema lacks two of the columns, so their names then refer to `fallback`.
     return yield* query(
-      `SELECT r.name, r.outcome, r.status, (SELECT NULLIF(coalesce(final_outcome, last_failure), l.outcome) FROM sendoff_barrier_member l
+      `SELECT r.name, r.outcome, r.status, (SELECT NULLIF(coalesce(l.final_outcome, l.last_failure), l.outcome) FROM sendoff_barrier_member l
           WHERE l.barrier = r.barrier AND l.name = r.name AND r.status <> 'ok') AS late
-        FROM (${RESULTS[dialect]}) r, (SELECT NULL AS final_outcome, NULL AS last_failure) fallback ORDER BY r.name`,
+        FROM (${RESULTS[dialect]}) r ORDER BY r.name`,
       [bindText(dialect, id)],
     );
   }
 
-  // An older schema lacks the function.
-  const readLate = qualified(dialect, "barrier_late");
-  const [hasLate] = yield* query("SELECT 1 AS found WHERE to_regproc(?::text) IS NOT NULL", [readLate]);
-  const late = hasLate ? `CASE WHEN status <> 'ok' THEN ${readLate}(b.id, member_bytes, b.tenant) END` : "NULL";
+  const late = `CASE WHEN status <> 'ok' THEN ${qualified(dialect, "barrier_late")}(b.id, member_bytes, b.tenant) END`;
   return yield* query(
     `SELECT encode(member_bytes, 'hex') AS name, status, jsonb_build_object('error', error, 'result', result)::text AS outcome, (${late})::text AS late
       FROM (SELECT ?::text AS id, ?::text AS tenant) b, ${qualified(dialect, "barrier_results")}(id => b.id, tenant => b.tenant)`,

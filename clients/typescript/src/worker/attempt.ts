@@ -151,19 +151,14 @@ export class Attempt {
     return new Map(deliveries.map((delivery, index) => [delivery, Object.assign(new Context(this.#signals[index]!), attempts[index], giveUp)]));
   }
 
-  /** A binary that sends no `sentAt` is older than results, so they are dropped. */
   #claimedResults(): ClaimedResult[] {
-    const { deliveries, attempts, claims } = this.batch;
-
-    return [...this.#results].flatMap(([delivery, json]): ClaimedResult[] => {
-      const index = deliveries.indexOf(delivery);
-      return attempts[index]!.sentAt ? [[claims[index]!, json]] : [];
-    });
+    const { deliveries, claims } = this.batch;
+    return [...this.#results].map(([delivery, json]) => [claims[deliveries.indexOf(delivery)]!, json]);
   }
 
   #failed(cause: unknown): Outcome {
     const verdict = verdictOf(cause);
-    if (verdict instanceof RetryAfter && this.batch.claims.length > 0) {
+    if (verdict instanceof RetryAfter) {
       return { outcome: verdict.pause ? "throttled" : "postponed", after_ms: verdict.delayMs, cause };
     }
     return verdict instanceof Reject ? { outcome: "rejected", undecodable: verdict.undecodable, cause } : { outcome: this.#failure, cause };

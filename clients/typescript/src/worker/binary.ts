@@ -1,34 +1,32 @@
-// Finds the `sendoff` binary and checks that it has the worker protocol.
+// Finds the `sendoff` binary.
 
-import { execFile } from "node:child_process";
 import { createRequire } from "node:module";
 import { resolve } from "node:path";
-import { promisify } from "node:util";
-import { invalid, SendoffError } from "../errors.js";
-import type { Binary } from "./program.js";
-import { hasNewOptions, newestFeature, type Subscriber } from "./subscriber.js";
+import { SendoffError } from "../errors.js";
 
-export async function findBinary(given: string | undefined, subscribers: Subscriber[]): Promise<Binary> {
-  const feature = newestFeature(subscribers);
-  const versionMin = feature?.version ?? (subscribers.some(hasNewOptions) ? "0.1.4" : "0.1.3");
-  const advice = `install sendoff-cli ${versionMin} or later from its tarballs (it is not on npm), or set SENDOFF_BINARY`;
+const ADVICE = "install sendoff-cli of this client's version from its tarballs (it is not on npm), or set SENDOFF_BINARY";
+
+/** What it takes to run the binary. */
+export interface Program {
+  binary: string;
+  env: NodeJS.ProcessEnv;
+}
+
+export function findBinary(given: string | undefined): string {
   // Some package managers install both of Linux's. The static one runs with any C library.
-  const binary = given ?? (process.env["SENDOFF_BINARY"] || packaged(`${process.platform}musl`) || packaged(process.platform) || "sendoff");
-  const name = JSON.stringify(binary);
-  const { stdout } = await promisify(execFile)(binary, ["--version"], { timeout: 30_000 }).catch((error: { code: unknown }) => {
-    if (binary === "sendoff" && !isPackaged()) {
-      throw new SendoffError("binary", `a worker needs the sendoff binary, and there is none for ${process.platform} on ${process.arch}`);
-    }
-    const what = error.code === "ENOENT" ? "was not found" : `cannot be run (${String(error.code)})`;
-    throw new SendoffError("binary", `the program ${name} ${what}; ${advice}`);
-  });
-  const version = /^sendoff (\d+\.\d+\.\d+)/.exec(stdout)?.[1];
-  if (!version || version.localeCompare(versionMin, "en", { numeric: true }) < 0) {
-    const found = `the program ${name} is ${version ? `version ${version}` : "not Sendoff"}`;
-    if (!version || !feature) throw new SendoffError("binary", `${found}; ${advice}`);
-    throw invalid(`subscriber "${feature.subscriber}" uses ${feature.option}, which needs sendoff ${versionMin} or later; ${found}`);
+  return given ?? (process.env["SENDOFF_BINARY"] || packaged(`${process.platform}musl`) || packaged(process.platform) || "sendoff");
+}
+
+/** Explains a child process's error if it means that the binary did not start. */
+export function notStarted(binary: string, error: unknown): SendoffError | undefined {
+  const { syscall, code } = error as NodeJS.ErrnoException;
+  if (!syscall?.startsWith("spawn")) return undefined;
+
+  if (binary === "sendoff" && !isPackaged()) {
+    return new SendoffError("binary", `a worker needs the sendoff binary, and there is none for ${process.platform} on ${process.arch}`);
   }
-  return { path: binary, protocol: feature?.protocol ?? (version === "0.1.3" ? 1 : 2) };
+  const what = code === "ENOENT" ? "was not found" : `cannot be run (${code})`;
+  return new SendoffError("binary", `the program ${JSON.stringify(binary)} ${what}; ${ADVICE}`);
 }
 
 function isPackaged(): boolean {

@@ -29,7 +29,7 @@ export interface AttemptContext extends HandlerContext, MemberContext {
   readonly attempt: number;
   /** Whether a failure quarantines the message. */
   readonly isLastAttempt: boolean;
-  /** When the message was sent, by the database's clock. Undefined in `runTick`, and with a binary before 0.1.7. */
+  /** When the message was sent, by the database's clock. Undefined in `runTick`. */
   readonly sentAt?: Date | undefined;
 }
 

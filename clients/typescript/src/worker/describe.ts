@@ -32,7 +32,7 @@ interface DatabaseError extends Partial<Record<"name" | "code" | "message" | "sq
   cause?: { originalMessage?: string };
 }
 
-/** `isFiltered` says that the relay will remove quoted values from `error`, as it does from protocol 2. */
+/** `isFiltered` says that the relay will remove quoted values from `error`. A drain has no relay. */
 export function describe(thrown: unknown, isFiltered = false): Pick<Result, "error" | "detail" | "stack"> {
   try {
     const error = summary(thrown, CAUSES_MAX, isFiltered);

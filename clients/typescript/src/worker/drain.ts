@@ -284,7 +284,7 @@ function isTask({ topic }: Delivery): boolean {
   return topic.startsWith("$sendoff.");
 }
 
-/** Release 0.1.3 stored deliveries as such copies. */
+/** A copy that is stored for one subscriber is left to a started worker, which delivers it. */
 function isCopy({ topic, source }: Delivery): boolean {
   return topic.startsWith("_subscriber.") && source.startsWith("_subscriber.");
 }

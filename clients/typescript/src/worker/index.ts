@@ -11,14 +11,13 @@ import { readText, writeListeners } from "../operation.js";
 import { settings } from "../settings.js";
 import { checkOptions } from "../validate.js";
 import { Attempt, type Resources } from "./attempt.js";
-import { findBinary } from "./binary.js";
+import { findBinary, type Program } from "./binary.js";
 import { stopAtDisconnect } from "./cluster.js";
 import type { Around, AroundTransaction, AttemptContext, CallContext } from "./context.js";
 import { describe } from "./describe.js";
 import { Drain, type Setup } from "./drain.js";
-import type { Program } from "./program.js";
 import { Progress } from "./progress.js";
-import { type Batch, Relay, type Result } from "./relay.js";
+import { type Batch, PROTOCOL, Relay, type Result } from "./relay.js";
 import { makeTick, type Schedule, scheduleFields, type Tick, type TickTimes } from "./schedule.js";
 import { explainMissingStore, poolSettings, type PoolSettings } from "./store.js";
 import { checkCount, counting, givingUp, type Options, registration, type ScheduleOptions, type SubscribeOptions, type Subscriber, subscriber } from "./subscriber.js";
@@ -272,7 +271,7 @@ export class Worker<D extends Connection = Connection> {
 
   async #begin(run: Run): Promise<void> {
     try {
-      const program = await this.#program();
+      const program = this.#program();
       const pool = await this.#poolSettings();
       program.env["SENDOFF_POOL_URL"] = pool?.url;
       program.env["SENDOFF_POOL_TLS"] = pool?.tlsMode;
@@ -330,7 +329,7 @@ export class Worker<D extends Connection = Connection> {
     checkOptions("the options", options, ["at", "since", "connection", "advanceMs", "attempt"]);
     const one = this.#subscribers.get(name);
     if (!one?.schedule) throw invalid(`the worker has no schedule called ${JSON.stringify(name)}`);
-    const tick = await makeTick(await this.#program(), name, one.schedule, options);
+    const tick = await makeTick(this.#program(), name, one.schedule, options);
     return this.#drain(options.connection ?? this.#resources.database, options, [one, tick]);
   }
 
@@ -345,20 +344,20 @@ export class Worker<D extends Connection = Connection> {
       subscribers: [...this.#subscribers.values()],
       advanceMs: checkCount("advanceMs", options.advanceMs ?? 0, 1e12, 0),
       attempt: checkCount("attempt", options.attempt ?? 1, 2 ** 31 - 1),
-      runTasks: async () => runTasks(connection, await this.#program()),
+      runTasks: () => runTasks(connection, this.#program()),
       hasTarget: Boolean(this.#options.to ?? process.env["SENDOFF_TO"]),
       log: this.#log,
       progress: this.#run?.progress,
     }).run();
   }
 
-  async #program(): Promise<Program> {
+  #program(): Program {
     const { store, to, listen, config, binary } = this.#options;
     const given = { SENDOFF_STORE: store, SENDOFF_TO: to, SENDOFF_RELAY_LISTEN: listen, SENDOFF_CONFIG: config };
     const env: NodeJS.ProcessEnv = { ...process.env };
     for (const [name, value] of Object.entries(given)) if (value !== undefined) env[name] = value;
     if (this.#resources.driver.dialect === "postgres") env["SENDOFF_POSTGRES_SCHEMA"] = settings.schema;
-    return { binary: await findBinary(binary, [...this.#subscribers.values()]), env };
+    return { binary: findBinary(binary), env };
   }
 
   /** The relay may have a store of its own, so a password function that fails is only logged. */
@@ -399,7 +398,7 @@ export class Worker<D extends Connection = Connection> {
     const { dialect } = this.#resources.driver;
     relay.send({
       type: "start",
-      protocol: relay.protocol,
+      protocol: PROTOCOL,
       concurrency: this.#concurrency,
       pool: { dialect, schema: dialect === "postgres" ? settings.schema : undefined },
       heartbeat: true,
@@ -456,7 +455,7 @@ export class Worker<D extends Connection = Connection> {
     const isFailure = result.after_ms === undefined && batch.deliveries.length === 1;
     // A handler is meant to fail after an abort, so nobody needs to look into that.
     if (isFailure) void this.#report(cause, context, attempt.isCancelled ? "warn" : "error");
-    return result.outcome === "applied" ? result : { ...result, ...describe(cause, relay.protocol >= 2) };
+    return result.outcome === "applied" ? result : { ...result, ...describe(cause, true) };
   }
 
   /** A relay that was restarted does not know of its predecessor's deliveries. Returns what to call at the attempt's end. */

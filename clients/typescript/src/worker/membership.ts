@@ -24,8 +24,7 @@ export function* batchOf(dialect: Dialect, { id, headers }: Delivery): Operation
 /** Whether a batch or one of its ancestors is cancelled. */
 export function* isBatchCancelled(dialect: Dialect, batch: string): Operation<boolean> {
   const own = ofBarrier(dialect, "CASE WHEN state = 'cancelled' OR cancellation IS NOT NULL THEN 1 END");
-  // The schema of 0.1.4 lacks that column, so the name then refers to the outer one.
-  const sql = `SELECT ${own} AS own, ${ofBarrier(dialect, "parent_id")} AS parent FROM (SELECT NULL AS cancellation) fallback`;
+  const sql = `SELECT ${own} AS own, ${ofBarrier(dialect, "parent_id")} AS parent`;
   for (let id: string | null = batch, depth = 0; id && depth < DEPTH_MAX; depth++) {
     const [row]: Row[] = yield* query(sql, [bindText(dialect, id), bindText(dialect, id)]);
     if (row?.["own"]) return true;

@@ -4,7 +4,6 @@ import { randomInt } from "node:crypto";
 import type { Dialect } from "../drivers/driver.js";
 import { toDate } from "../message-details.js";
 import { bindText, execute, type Operation, qualified, query, readText } from "../operation.js";
-import { hasTable } from "../schema.js";
 import { bindParameter, type Parameter, readColumn } from "../shared-query.js";
 import { NOW } from "./clock.js";
 import { type Subscriber, takes } from "./subscriber.js";
@@ -47,7 +46,6 @@ export function endingKey(seq: bigint, subscriber: string): string {
 export class Records {
   readonly #dialect: Dialect;
   readonly #allowed = new Map<string, boolean>();
-  #hasResultTable: boolean | undefined;
 
   constructor(dialect: Dialect) {
     this.#dialect = dialect;
@@ -104,18 +102,13 @@ export class Records {
       outcome: TEXT[dialect],
       subscriber: TEXT[dialect],
       failures: TEXT[dialect],
+      started_at: INTEGER[dialect],
+      created_at: `CASE WHEN o.due_at > o.created_at THEN ${micros(dialect, "o.created_at")} END`,
       ended_at: micros(dialect, NOW[dialect]),
       topic: "o.topic",
       [keyColumn(dialect)]: `o.${keyColumn(dialect)}`,
     };
-    const values = [outcomeSeq(dialect), failedAttempts, outcome, subscriber, error ? JSON.stringify([{ error }]) : null];
-
-    // These columns came with the table of results.
-    if (yield* this.#hasResults()) {
-      columns["created_at"] = `CASE WHEN o.due_at > o.created_at THEN ${micros(dialect, "o.created_at")} END`;
-      columns["started_at"] = INTEGER[dialect];
-      values.push(startedAt ? Number(startedAt) : null);
-    }
+    const values = [outcomeSeq(dialect), failedAttempts, outcome, subscriber, error ? JSON.stringify([{ error }]) : null, startedAt ? Number(startedAt) : null];
     yield* this.#insertFor(seq, "outbox_outcome", columns, values);
   }
 
@@ -169,11 +162,7 @@ export class Records {
     );
   }
 
-  *#hasResults(): Operation<boolean> {
-    return (this.#hasResultTable ??= yield* hasTable(this.#dialect, qualified(this.#dialect, "outbox_result")));
-  }
-
-  /** A drain also works for a role without the privilege, and on an older schema without the table. */
+  /** A drain also works for a role without the privilege. */
   *#isAllowed(privilege: Privilege, table: string): Operation<boolean> {
     const key = `${privilege} ${table}`;
     const isAllowed = this.#allowed.get(key) ?? (yield* hasPrivilege(this.#dialect, privilege, qualified(this.#dialect, table)));
@@ -207,10 +196,10 @@ function unusedSeq(): number {
 }
 
 function* hasPrivilege(dialect: Dialect, privilege: Privilege, table: string): Operation<boolean> {
-  if (dialect === "sqlite") return yield* hasTable(dialect, table);
+  if (dialect === "sqlite") return true;
 
   const sql = {
-    postgres: `SELECT 1 AS found WHERE has_table_privilege(to_regclass(?::text), '${privilege}')`,
+    postgres: `SELECT 1 AS found WHERE has_table_privilege(?::text, '${privilege}')`,
     mysql: `SELECT 1 AS found FROM information_schema.columns WHERE table_schema = DATABASE() AND table_name = ? AND privileges LIKE '%${privilege}%'`,
   };
   return (yield* query(sql[dialect], [table])).length > 0;

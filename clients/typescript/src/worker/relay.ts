@@ -1,4 +1,4 @@
-// One `sendoff worker` process, and the protocol of docs/reference/worker-protocol.md.
+// One `sendoff worker` process, and the protocol of docs/contributing/worker-protocol.md.
 
 import { AsyncResource } from "node:async_hooks";
 import { type ChildProcessByStdio, spawn } from "node:child_process";
@@ -8,9 +8,9 @@ import { type Delivery, withJson } from "../delivery.js";
 import { SendoffError } from "../errors.js";
 import type { Fields, Level, Log } from "../log.js";
 import { toDate } from "../message-details.js";
+import { notStarted, type Program } from "./binary.js";
 import { isCalledByHandler } from "./caller.js";
 import type { GiveUp } from "./context.js";
-import type { Binary, Program } from "./program.js";
 import type { Progress } from "./progress.js";
 import { Watchdog } from "./watchdog.js";
 
@@ -32,8 +32,7 @@ export interface Batch {
   /** Its successor must not start while its handler runs, even after a rollback. */
   isExclusive: boolean;
   deliveries: Delivery[];
-  attempts: { attempt: number; isLastAttempt: boolean; sentAt: Date | undefined }[];
-  /** The binary of 0.1.3 sends none. */
+  attempts: { attempt: number; isLastAttempt: boolean; sentAt: Date }[];
   claims: Claim[];
   /** Called if a message or its barrier is cancelled with `abort`. Without a seq, it applies to every message. */
   onAbort?: (seq?: number) => void;
@@ -53,11 +52,11 @@ export interface Application {
 
 type Delivered = Omit<Delivery, "body" | "json"> & {
   body: string;
-  seq?: number;
-  claim?: number;
-  attempt?: number;
-  last_attempt?: boolean;
-  sent_at_us?: number;
+  seq: number;
+  claim: number;
+  attempt: number;
+  last_attempt: boolean;
+  sent_at_us: number;
   give_up?: GiveUp;
 };
 
@@ -73,8 +72,9 @@ type Line =
   | { type: "abort"; id: number }
   | { type: "abort_message"; id: number; seq: number }
   | { type: "turn"; id: number }
-  | { type: "deliver"; id: number; subscriber: string; consumer?: string; exclusive?: boolean; takes_turns?: boolean; messages: Delivered[] };
+  | { type: "deliver"; id: number; subscriber: string; consumer: string; exclusive?: boolean; takes_turns?: boolean; messages: Delivered[] };
 
+export const PROTOCOL = 6;
 const FINISH_MS = 30_000;
 const EXIT_MS = 15_000;
 
@@ -89,25 +89,23 @@ function stopAtExit(code: number): void {
 
 export class Relay {
   isReady = false;
-  readonly protocol: Binary["protocol"];
   /** Rejects if the process ends first. */
   readonly ready: Promise<void>;
   /** Resolves once the process has ended, with an error unless it ended normally. */
   readonly ended: Promise<SendoffError | undefined>;
   readonly #child: ChildProcessByStdio<Writable, Readable, null>;
   readonly #unanswered = new Map<number, Batch>();
-  #error: string | undefined;
+  #error: SendoffError | undefined;
   #hintedAt = 0;
 
   constructor({ binary, env }: Program, options: string[], application?: Application) {
     // Detached, so that Ctrl-C or a kill of the process group leaves it time to release its claims.
-    const child = spawn(binary.path, ["worker", ...options], { env, detached: true, stdio: ["pipe", "pipe", "inherit"] });
+    const child = spawn(binary, ["worker", ...options], { env, detached: true, stdio: ["pipe", "pipe", "inherit"] });
     this.#child = child;
-    this.protocol = binary.protocol;
     if (running.add(this).size === 1) process.on("exit", stopAtExit);
     // `ended` reports a broken pipe.
     child.stdin.on("error", () => {});
-    child.on("error", (error) => (this.#error ??= error.message));
+    child.on("error", (error) => (this.#error ??= notStarted(binary, error) ?? new SendoffError("relay", error.message)));
 
     const watchdog = new Watchdog(() => this.#killFrozen(application));
     this.ended = new Promise((resolve) => {
@@ -116,7 +114,7 @@ export class Relay {
         this.isReady = false;
         running.delete(this);
         if (running.size === 0) process.off("exit", stopAtExit);
-        resolve(code === 0 ? undefined : new SendoffError("relay", this.#error ?? `the relay ended with ${signal ?? `code ${code}`}`));
+        resolve(code === 0 ? undefined : (this.#error ?? new SendoffError("relay", `the relay ended with ${signal ?? `code ${code}`}`)));
       });
     });
 
@@ -126,7 +124,7 @@ export class Relay {
         const line = parse(text);
         watchdog.reset();
         if (line?.type === "heartbeat") watchdog.watch(line.silence_max_ms);
-        if (line?.type === "error") this.#error = line.error;
+        if (line?.type === "error") this.#error = new SendoffError("relay", line.error);
         if (line?.type === "ready") resolve();
         // The inner scope keeps an `enterWith` from changing the root.
         if (application) root.runInAsyncScope(() => new AsyncResource("sendoff").runInAsyncScope(() => void this.#serve(application, line)));
@@ -147,9 +145,7 @@ export class Relay {
     switch (line?.type) {
       case "ready":
         this.isReady = true;
-        // The binary of 0.1.3 would not answer.
-        if (this.protocol > 1) application.progress.relayIsReady(() => this.send({ type: "drain" }));
-        return;
+        return application.progress.relayIsReady(() => this.send({ type: "drain" }));
       case "health":
         this.isReady = line.ready;
         return;
@@ -212,7 +208,7 @@ export class Relay {
   /** Waits for a relay that ends by itself, unless it cannot reach the database. */
   async finish(): Promise<void> {
     const timer = setTimeout(() => {
-      this.#error = `the relay did not finish within ${FINISH_MS / 1000} s; see its log`;
+      this.#error = new SendoffError("relay", `the relay did not finish within ${FINISH_MS / 1000} s; see its log`);
       this.#child.kill("SIGKILL");
     }, FINISH_MS);
     const error = await this.ended;
@@ -235,12 +231,12 @@ export class Relay {
 }
 
 function batchOf(line: Line & { type: "deliver" }): Batch {
-  const { messages, consumer = line.subscriber, exclusive: isExclusive = false } = line;
+  const { messages, consumer, exclusive: isExclusive = false } = line;
   const batch: Batch = { id: line.id, consumer, isExclusive, giveUp: messages[0]?.give_up, deliveries: [], attempts: [], claims: [] };
-  for (const { id, source, topic, key, headers, body, seq, claim, attempt = 1, last_attempt: isLastAttempt = false, sent_at_us: sentAtUs = null } of messages) {
-    batch.attempts.push({ attempt, isLastAttempt, sentAt: toDate(sentAtUs) ?? undefined });
+  for (const { id, source, topic, key, headers, body, seq, claim, attempt, last_attempt: isLastAttempt, sent_at_us: sentAtUs } of messages) {
+    batch.attempts.push({ attempt, isLastAttempt, sentAt: toDate(sentAtUs)! });
     batch.deliveries.push(withJson({ id, source, topic, key, headers, body: Buffer.from(body, "base64") }));
-    if (seq !== undefined && claim !== undefined) batch.claims.push([seq, claim]);
+    batch.claims.push([seq, claim]);
   }
   return batch;
 }

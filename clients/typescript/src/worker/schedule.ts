@@ -5,7 +5,7 @@ import { promisify } from "node:util";
 import { type Delivery, withJson } from "../delivery.js";
 import { invalid, SendoffError } from "../errors.js";
 import { checkOptions } from "../validate.js";
-import type { Program } from "./program.js";
+import { notStarted, type Program } from "./binary.js";
 
 export type Schedule =
   | {
@@ -61,9 +61,9 @@ export async function makeTick({ binary, env }: Program, name: string, schedule:
   // JSON would turn an invalid date into null.
   if (![at, since ?? at].every((date) => Number.isFinite(date?.getTime?.()))) throw invalid("at and since must be valid Dates");
   const words = ["worker", "--print-tick", JSON.stringify({ name, schedule, at, since })];
-  const { stdout } = await promisify(execFile)(binary.path, words, { env, timeout: PRINT_MS }).catch((cause: { stdout?: string }) => {
+  const { stdout } = await promisify(execFile)(binary, words, { env, timeout: PRINT_MS }).catch((cause: { stdout?: string }) => {
     if (cause.stdout?.startsWith("{")) throw invalid((JSON.parse(cause.stdout) as { error: string }).error);
-    throw new SendoffError("binary", `the program ${JSON.stringify(binary.path)} did not print a tick`, { cause });
+    throw notStarted(binary, cause) ?? new SendoffError("binary", `the program ${JSON.stringify(binary)} did not print a tick`, { cause });
   });
   const { id, source, topic, key, headers, body } = JSON.parse(stdout) as Omit<Delivery, "body"> & { body: string };
   return withJson({ id, source, topic, key, headers, body: Buffer.from(body, "base64") });

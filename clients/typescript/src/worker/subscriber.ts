@@ -72,9 +72,7 @@ export const TRANSACTION_MS_MAX = 1_800_000;
 const TIMEOUT_MS = 60_000;
 const DAY_MS = 86_400_000;
 /** The binary checks their values. */
-const PROTOCOL_3_OPTIONS = ["latest", "waitMs", "continueAfterGiveUp"] as const;
-const PROTOCOL_4_OPTIONS = ["periodMaxMs", "broker"] as const;
-const PROTOCOL_5_OPTIONS = ["discardAfterMs", "limit", "groupBy", "groupLimit"] as const;
+const RELAY_OPTIONS = ["latest", "waitMs", "continueAfterGiveUp", "periodMaxMs", "broker", "discardAfterMs", "limit", "groupBy", "groupLimit"];
 
 export function subscriber(driver: Driver, given: Omit<Subscriber, "isolation" | "transaction" | "timeoutMs">): Subscriber {
   const { name, topics, schedule, work, options } = given;
@@ -100,7 +98,7 @@ export function subscriber(driver: Driver, given: Omit<Subscriber, "isolation" |
 
 function checkSubscribeOptions(options: Options): void {
   const limits = { attemptsMax: 2 ** 31 - 1, timeoutMs: DAY_MS, batchMax: 100, concurrency: 1000, backoffFirstMs: DAY_MS, backoffMaxMs: DAY_MS };
-  checkOptions("the subscriber's options", options, [...Object.keys(limits), "transaction", "isolation", "onGiveUp", ...PROTOCOL_3_OPTIONS, ...PROTOCOL_4_OPTIONS, ...PROTOCOL_5_OPTIONS]);
+  checkOptions("the subscriber's options", options, [...Object.keys(limits), "transaction", "isolation", "onGiveUp", ...RELAY_OPTIONS]);
   const { transaction = true, batchMax = 1, backoffFirstMs = 1, backoffMaxMs = DAY_MS, isolation, onGiveUp } = options;
   if (typeof transaction !== "boolean") throw invalid("transaction must be true or false");
   if (transaction) limits.timeoutMs = TRANSACTION_MS_MAX;
@@ -145,38 +143,6 @@ export function registration({ name, topics, schedule, transaction, timeoutMs, o
     group_by: options.groupBy,
     group_limit: limitFields(options.groupLimit),
   };
-}
-
-/** An option that a binary before `version` would ignore. */
-interface Feature {
-  subscriber: string;
-  option: string;
-  protocol: 3 | 4 | 5;
-  version: string;
-}
-
-/** Finds the option that needs the newest binary. */
-export function newestFeature(subscribers: Subscriber[]): Feature | undefined {
-  for (const { name, options } of subscribers) {
-    const option = PROTOCOL_5_OPTIONS.find((key) => options[key] !== undefined);
-    if (option) return { subscriber: name, option, protocol: 5, version: "0.1.7" };
-  }
-
-  for (const { name, options } of subscribers) {
-    const option = PROTOCOL_4_OPTIONS.find((key) => options[key] !== undefined);
-    if (option) return { subscriber: name, option, protocol: 4, version: "0.1.6" };
-  }
-
-  for (const { name, schedule, options } of subscribers) {
-    const option = schedule ? "schedule" : PROTOCOL_3_OPTIONS.find((key) => (options[key] ?? false) !== false);
-    if (option) return { subscriber: name, option, protocol: 3, version: "0.1.5" };
-  }
-  return undefined;
-}
-
-/** Whether it has an option that the binary of 0.1.3 would ignore. */
-export function hasNewOptions({ transaction, options }: Subscriber): boolean {
-  return !transaction || Boolean(options.concurrency ?? options.backoffFirstMs ?? options.backoffMaxMs ?? options.onGiveUp);
 }
 
 /** The same subscriber, with `onGiveUp` as its handler. */

@@ -9,7 +9,7 @@ import { buildMessage } from "../message.js";
 import { type Operation, qualified, query, readText, run } from "../operation.js";
 import { insert } from "../outbox.js";
 import { remove, type SentMessage } from "../stored.js";
-import type { Program } from "./program.js";
+import { notStarted, type Program } from "./binary.js";
 import { Relay } from "./relay.js";
 import { poolSettings } from "./store.js";
 
@@ -29,9 +29,9 @@ async function checkStore(connection: Connection, { binary, env }: Program): Pro
   const marker = buildMessage({ topic: "sendoff.drain", delayMs: 2 * SHOW_MS });
   await run(connection, (dialect) => insert(dialect, marker));
   try {
-    await promisify(execFile)(binary.path, ["messages", "show", marker.id], { env, timeout: SHOW_MS });
+    await promisify(execFile)(binary, ["messages", "show", marker.id], { env, timeout: SHOW_MS });
   } catch (cause) {
-    throw Object.assign(invalid("the worker's store does not reach the drained database; set the option `store` to that database's URL"), { cause });
+    throw notStarted(binary, cause) ?? Object.assign(invalid("the worker's store does not reach the drained database; set the option `store` to that database's URL"), { cause });
   } finally {
     await run(connection, (dialect) => remove(dialect, marker));
   }
@@ -49,9 +49,6 @@ export function* runPostgresTask(message: SentMessage): Operation<boolean> {
   if (/^\$sendoff\.barrier\.(add|nest|report|abort)$/.test(topic)) {
     yield* call("barrier_apply", "?::text, ?::text, ?::text", [topic, key?.slice("barrier:".length), body]);
   } else if (act === "ascend") {
-    // The schema of 0.1.3 lacks the function.
-    const [found] = yield* query("SELECT 1 AS found WHERE to_regproc(?::text) IS NOT NULL", [qualified("postgres", "barrier_ascend")]);
-    if (!found) return false;
     yield* call("barrier_ascend", "?::text, ?::text", [tenant, barrier]);
   } else if (act === "deadline" || act === "first_failure") {
     const answer = yield* call("barrier_due", "?::text, ?::text, ?::text, ?::text::int, ?::text", [tenant, barrier, incarnation, epoch, act]);

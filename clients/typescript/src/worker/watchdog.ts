@@ -16,7 +16,7 @@ export class Watchdog {
     this.#onFrozen = onFrozen;
   }
 
-  /** Only a heartbeat starts the checks, because an older relay is silent when it is idle. */
+  /** Each heartbeat tells the limit, which depends on the relay's lease. */
   watch(silenceMaxMs: number): void {
     this.#silenceMaxMs = silenceMaxMs;
     this.#timer ??= setInterval(() => this.#check(), CHECK_MS).unref();
