@@ -47,9 +47,7 @@ func (r *run[Tx]) deliver(from *relay, line incoming) {
 	}
 	for _, message := range line.Messages {
 		message.Subscriber = line.Subscriber
-		if message.SentAtUs != nil {
-			message.sentAt = time.UnixMicro(*message.SentAtUs).UTC()
-		}
+		message.sentAt = time.UnixMicro(message.SentAtUs).UTC()
 	}
 	timeout := s.timeout()
 	if first.GiveUp != nil {

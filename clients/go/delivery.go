@@ -37,7 +37,7 @@ type GiveUp struct {
 func (d *Delivery) Batch() string { return d.Headers[batchHeader] }
 
 // SentAt returns when the message was sent or taken from a broker, by the database's clock.
-// It is zero outside a worker, and with a binary before 0.1.7.
+// It is zero outside a worker.
 func (d *Delivery) SentAt() time.Time { return d.sentAt }
 
 // Decode reads a JSON body into target, or gives a *[]byte the bytes that were sent. Its error rejects the message.

@@ -2,7 +2,9 @@ package sendoff
 
 import "encoding/json"
 
-// incoming is a line from the relay. See docs/reference/worker-protocol.md.
+const protocolVersion = 6
+
+// incoming is a line from the relay. See docs/contributing/worker-protocol.md.
 type incoming struct {
 	Type, Error          string
 	ID, Seq              int64

@@ -66,14 +66,14 @@ func launch(ctx context.Context, p program, start outgoing, logger *slog.Logger,
 		logger.ErrorContext(ctx, "sendoff: the relay has stopped responding; replacing it", "event", "relay_frozen")
 	})
 	go func() {
-		reported := r.read(output, start.Subscribers, receive)
+		reported := r.read(output, receive)
 		end(fmt.Errorf("the relay ended: %w", cmp.Or(reported, command.Wait(), errors.New("it was stopped"))))
 	}()
 	return r, nil
 }
 
 // read returns the relay's own error, if it wrote one. It drops the incomplete last line of a killed relay.
-func (r *relay) read(output io.Reader, subscribers []registration, receive func(*relay, incoming)) (reported error) {
+func (r *relay) read(output io.Reader, receive func(*relay, incoming)) (reported error) {
 	reader := bufio.NewReaderSize(output, 64<<10)
 	for {
 		r.silence.begin()
@@ -97,7 +97,7 @@ func (r *relay) read(output io.Reader, subscribers []registration, receive func(
 		case "heartbeat":
 			r.silence.maxMs.Store(line.SilenceMaxMs)
 		case "error":
-			reported = relayError(line.Error, subscribers)
+			reported = errors.New(line.Error)
 		case "drained":
 			r.refusal.Store(&line.Error)
 			r.drained.Add(1)

@@ -27,12 +27,7 @@ func (s *store) storeMemberResult(ctx context.Context, db driver.Executor, d *De
 }
 
 // resultToKeep returns the result for MessageDetails, or an empty string.
-// A relay that tells no send time is too old for results, and its schema may be too.
 func (m *claimed) resultToKeep() string {
-	if m.SentAtUs == nil {
-		return ""
-	}
-
 	// The encoder does not check a json.RawMessage for this, and the database's refusal would fail the handler.
 	return strings.ToValidUTF8(string(m.result), "\uFFFD")
 }

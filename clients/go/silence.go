@@ -11,7 +11,7 @@ const silenceCheckInterval = time.Second
 // silence measures how long the client has waited for the relay's next line.
 // It counts checks instead of reading a clock, so that a pause of the application is not held against the relay.
 type silence struct {
-	maxMs     atomic.Int64 // Zero until the first heartbeat. Older relays write none.
+	maxMs     atomic.Int64 // Zero until the first heartbeat tells the limit.
 	countedMs atomic.Int64
 	isWaiting atomic.Bool // False while the reader is busy with a line, as in the application's logger.
 }

@@ -29,7 +29,6 @@ func (w *Worker[Tx]) RunTick(ctx context.Context, name string, tick Tick) error 
 	if _, err := json.Marshal(tick); err != nil || tick.At.IsZero() {
 		return invalid("a tick needs At, and its times must be in the years 1 to 9999")
 	}
-	// A relay without schedules may be too old to know of ticks, and would ignore this one.
 	if !w.hasSchedule(name) {
 		return invalid("there is no schedule named %q", name)
 	}

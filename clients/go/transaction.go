@@ -32,7 +32,7 @@ type handledTopic struct{}
 type claimed struct {
 	Delivery
 	Seq, Claim int64
-	SentAtUs   *int64          `json:"sent_at_us"`
+	SentAtUs   int64           `json:"sent_at_us"`
 	GiveUp     *GiveUp         `json:"give_up"`
 	ctx        context.Context // Has the span of a worker's attempt.
 	aborted    context.Context // Ends if the message or its batch is aborted.

@@ -169,7 +169,7 @@ func (w *Worker[Tx]) newRun(ctx context.Context, failures chan error) (*run[Tx],
 	if concurrency < 1 || concurrency > 1 && pool.Size > 0 && concurrency >= pool.Size {
 		return nil, invalid("Concurrency must be positive, and below the pool's size")
 	}
-	start := outgoing{Type: "start", Concurrency: concurrency, Subscribers: []registration{},
+	start := outgoing{Type: "start", Protocol: protocolVersion, Concurrency: concurrency, Subscribers: []registration{},
 		Pool: w.client.describePool(), Log: w.client.config.Logger != nil, Heartbeat: true}
 	start.Pool.MustMatch = failures != nil // Only Drain collects failures.
 	for _, s := range w.subscriptions {
@@ -184,7 +184,6 @@ func (w *Worker[Tx]) newRun(ctx context.Context, failures chan error) (*run[Tx],
 		}
 		start.Subscribers = append(start.Subscribers, entry)
 	}
-	start.Protocol = protocolFor(start.Subscribers)
 	p := w.client.program(w.config.Binary, map[string]string{
 		"STORE": w.config.Store, "TO": w.config.To, "RELAY_LISTEN": w.config.Listen, "CONFIG": w.config.ConfigFile,
 		"POOL_TLS": pool.TLSMode})

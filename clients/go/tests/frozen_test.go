@@ -75,13 +75,3 @@ func TestNeitherIdlenessNorASlowLoggerEndsAHealthyRelay(t *testing.T) {
 	contains(t, a.logged(), "unwanted")
 	equal(t, pid(), first)
 }
-
-func TestARelayWithoutHeartbeatsIsNotWatched(t *testing.T) {
-	onlyInFull(t)
-	a := onPgx(t)
-	older := script(t, `echo '{"type": "ready"}'; while read -r line; do case $line in *stop*) exit ;; esac; done`)
-	a.start(a.recorder(sendoff.WorkerConfig{Binary: older}))
-
-	time.Sleep(pastTheSilenceLimit)
-	equal(t, a.logged(), "")
-}

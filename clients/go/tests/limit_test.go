@@ -7,8 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"sendoff"
 )
 
@@ -149,22 +147,5 @@ func TestLimitIsRefusedAtTheStartIfNonsensical(t *testing.T) {
 		refusal := worker.Start(a.ctx)
 		contains(t, refusal, "report")
 		contains(t, refusal, field)
-	}
-}
-
-func TestLimitsAndGroupsRefuseAnOlderBinaryByName(t *testing.T) {
-	a := onPgx(t)
-	old := script(t, `head -n 1 | grep -q '"protocol":5' &&
-		echo '{"type":"error","error":"it needs protocol 5, and sendoff 0.1.6 has 4"}'`)
-	settersByOption := map[string]func(*sendoff.Subscription[pgx.Tx]){
-		"Limit":      func(s *sendoff.Subscription[pgx.Tx]) { s.Limit(oneAtOnce) },
-		"GroupBy":    func(s *sendoff.Subscription[pgx.Tx]) { s.GroupBy("tenant") },
-		"GroupLimit": func(s *sendoff.Subscription[pgx.Tx]) { s.GroupLimit(oneAtOnce) },
-	}
-
-	for option, set := range settersByOption {
-		worker := a.worker(sendoff.WorkerConfig{Binary: old})
-		set(sendoff.SubscribeWithoutTx(worker, subscriber(sendoff.Subscriber{}), ignoreJob))
-		contains(t, worker.Start(a.ctx), `"test" uses `+option+", which needs sendoff 0.1.7")
 	}
 }

@@ -52,12 +52,23 @@ func TestStartSaysWhatIsWrong(t *testing.T) {
 	for _, name := range []string{"/no/sendoff", "no-sendoff"} {
 		contains(t, a.recorder(sendoff.WorkerConfig{Binary: name}).Start(a.ctx), "put the sendoff binary on the PATH")
 	}
+	contains(t, a.recorder(sendoff.WorkerConfig{Binary: script(t, "exit 42")}).Start(a.ctx), "exit status 42")
 	is(t, a.recorder(sendoff.WorkerConfig{Concurrency: poolSize}).Start(a.ctx), sendoff.ErrInvalid)
 	contains(t, a.worker(sendoff.WorkerConfig{}).Start(a.ctx), "subscriber")
 	worker := a.worker(sendoff.WorkerConfig{})
 	sendoff.Subscribe(worker, subscriber(sendoff.Subscriber{BatchMax: 101}), func(context.Context, pgx.Tx, *sendoff.Delivery, string) error { return nil })
 	contains(t, worker.Start(a.ctx), "100")
 	contains(t, a.drain(worker), "100")
+}
+
+func TestABinaryOfAnotherProtocolFailsTheStart(t *testing.T) {
+	a := onPgx(t)
+	// The real binary gets the line `start` with another version.
+	other := script(t, `head -n 1 | sed 's/"protocol":6/"protocol":5/' | "$SENDOFF_TEST_BINARY" "$@"`)
+
+	refusal := a.recorder(sendoff.WorkerConfig{Binary: other}).Start(a.ctx)
+	contains(t, refusal, "the client speaks protocol 5")
+	contains(t, refusal, "speaks 6; install version")
 }
 
 func TestAPoolGivesTheStoreUnlessItsServerWasChanged(t *testing.T) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -87,30 +86,13 @@ func TestLatestAndContinueAfterGiveUp(t *testing.T) {
 	a.await("SELECT name FROM effects ORDER BY name", "mail1", "mail2", "search2")
 }
 
-func TestABadScheduleOrAnOldBinaryIsRefusedByName(t *testing.T) {
+func TestABadScheduleIsRefusedByName(t *testing.T) {
 	a := onPgx(t)
 	worker := a.worker(sendoff.WorkerConfig{})
 	sendoff.ScheduleWithoutTx(worker, sendoff.Subscriber{Name: "report"}, sendoff.Timing{Cron: "0 3 * * *", Zone: "Europe/Olso"}, ignoreTick)
 	err := worker.Start(a.ctx)
 	contains(t, err, "report")
 	contains(t, err, "Europe/Olso")
-
-	old := sendoff.WorkerConfig{Binary: os.Getenv("SENDOFF_TEST_BINARY_0_1_4")}
-	if old.Binary == "" {
-		old.Binary = script(t, `head -n 1 | grep -q '"protocol":3' &&
-			echo '{"type":"error","error":"it needs protocol 3, and sendoff 0.1.4 has 2"}'`)
-	}
-	worker = a.recorder(old)
-	sendoff.ScheduleWithoutTx(worker, sendoff.Subscriber{Name: "report"}, weekdays, ignoreTick)
-	contains(t, worker.Start(a.ctx), `subscriber "report" uses Schedule, which needs sendoff 0.1.5 or later`)
-	for feature, s := range map[string]sendoff.Subscriber{"Latest": {Latest: true}, "Wait": {Wait: time.Second}, "ContinueAfterGiveUp": {ContinueAfterGiveUp: true}} {
-		worker = a.worker(old)
-		sendoff.SubscribeWithoutTx(worker, subscriber(s), ignoreTick)
-		contains(t, a.drain(worker), `subscriber "test" uses `+feature+",")
-	}
-
-	worker = a.recorder(sendoff.WorkerConfig{Binary: script(t, `head -n 1 | grep -q '"protocol":2' && exit 42`)})
-	contains(t, worker.Start(a.ctx), "exit status 42")
 }
 
 func TestPeriodMaxWorksOffAnOutageInSteps(t *testing.T) {
@@ -132,14 +114,9 @@ func TestPeriodMaxWorksOffAnOutageInSteps(t *testing.T) {
 
 func TestPeriodMaxIsRefusedByName(t *testing.T) {
 	a := onPgx(t)
-	old := script(t, `head -n 1 | grep -q '"protocol":4' &&
-		echo '{"type":"error","error":"it needs protocol 4, and sendoff 0.1.5 has 3"}'`)
-	for program, reason := range map[string]string{old: `"capped" uses PeriodMax, which needs sendoff 0.1.6`, binary: "period"} {
-		worker := a.worker(sendoff.WorkerConfig{Binary: program})
-		sendoff.ScheduleWithoutTx(worker, sendoff.Subscriber{Name: "plain"}, weekdays, ignoreTick)
-		sendoff.ScheduleWithoutTx(worker, sendoff.Subscriber{Name: "capped", PeriodMax: time.Nanosecond}, weekdays, ignoreTick)
-		contains(t, worker.Start(a.ctx), reason)
-	}
+	worker := a.worker(sendoff.WorkerConfig{})
+	sendoff.ScheduleWithoutTx(worker, sendoff.Subscriber{Name: "capped", PeriodMax: time.Nanosecond}, weekdays, ignoreTick)
+	contains(t, worker.Start(a.ctx), "period")
 }
 
 func TestTheRelayGetsASubscribersBroker(t *testing.T) {

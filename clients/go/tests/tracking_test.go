@@ -253,24 +253,6 @@ func keepsResults[Tx any](a *app[Tx]) {
 	a.await("SELECT count(*) FROM sendoff.outbox_result", "0")
 }
 
-func TestTrackingGivesAResultOnlyToARelayThatTellsSendTimes(t *testing.T) {
-	a := onPgx(t)
-
-	for sentAt, want := range map[string]string{"": `"outcome":"applied"}`, `, "sent_at_us": 7`: `"outcome":"applied","result":"false"}`} {
-		fake := script(t, `echo '{"type": "ready"}'
-			echo '{"type": "deliver", "id": 1, "subscriber": "test", "messages": [{"id": "m"`+sentAt+`}]}'
-			while read -r line; do echo "$line" >>"$0.input"; case $line in *stop*) exit ;; esac; done`)
-		worker := a.worker(sendoff.WorkerConfig{Binary: fake})
-		sendoff.SubscribeWithoutTx(worker, subscriber(sendoff.Subscriber{}), func(_ context.Context, d *sendoff.Delivery, _ []byte) error {
-			return d.SetResult(d.SentAt().IsZero())
-		})
-		a.start(worker)
-
-		eventually(func() bool { return strings.Contains(read(fake+".input"), "outcome") })
-		contains(t, read(fake+".input"), want)
-	}
-}
-
 func TestTrackingAbortsMessagesThatAreNotRunning(t *testing.T) {
 	on(t, allDrivers, abortsIdle, abortsIdle)
 }
@@ -402,14 +384,9 @@ func discards[Tx any](a *app[Tx]) {
 
 func TestTrackingRefusesDiscardAfterByName(t *testing.T) {
 	a := onPgx(t)
-	old := script(t, `head -n 1 | grep -q '"protocol":5' &&
-		echo '{"type":"error","error":"it needs protocol 5, and sendoff 0.1.6 has 4"}'`)
-
-	for program, reason := range map[string]string{old: `"report" uses DiscardAfter, which needs sendoff 0.1.7`, binary: "at least a second"} {
-		worker := a.worker(sendoff.WorkerConfig{Binary: program})
-		sendoff.ScheduleWithoutTx(worker, sendoff.Subscriber{Name: "report"}, weekdays, ignoreTick).DiscardAfter(999 * time.Millisecond)
-		contains(t, worker.Start(a.ctx), reason)
-	}
+	worker := a.worker(sendoff.WorkerConfig{})
+	sendoff.ScheduleWithoutTx(worker, sendoff.Subscriber{Name: "report"}, weekdays, ignoreTick).DiscardAfter(999 * time.Millisecond)
+	contains(t, worker.Start(a.ctx), "at least a second")
 }
 
 func TestTrackingGivesAContinuationItsHeaders(t *testing.T) {
