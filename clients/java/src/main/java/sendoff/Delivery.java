@@ -41,9 +41,9 @@ public final class Delivery {
         return field(owner.line, "subscriber");
     }
 
-    /** When the message was sent or taken from a broker, by the database's clock. It is null with a binary before 0.1.7. */
+    /** When the message was sent or taken from a broker, by the database's clock. */
     public Instant sentAt() {
-        return field(fields, "sent_at_us") == null ? null : Database.instant(Json.number(fields, "sent_at_us"));
+        return Database.instant(Json.number(fields, "sent_at_us"));
     }
 
     /** Counts from 1. */
@@ -111,14 +111,14 @@ public final class Delivery {
         return result != null && batch() != null;
     }
 
-    /** Is null without a result. A relay that tells no send time is too old for results, and its schema may be too. */
+    /** Is null without a result. */
     String resultToKeep() {
-        return sentAt() == null ? null : result;
+        return result;
     }
 
     /** Stores the result for {@link Sendoff#messageDetails}, if there is one. It comes after {@link #checkClaim}. */
     void keepResult(Database db) throws SQLException {
-        if (resultToKeep() == null) return;
+        if (result == null) return;
 
         long claim = Json.number(fields, "claim");
         if (db.isPostgres()) {

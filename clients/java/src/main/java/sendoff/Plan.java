@@ -30,7 +30,6 @@ public final class Plan {
         });
         Check.headers(headers);
 
-        // An older relay would quarantine a command that has the field.
         options.remove("headers");
         return headers.isEmpty() ? this : set("headers", new TreeMap<>(headers));
     }

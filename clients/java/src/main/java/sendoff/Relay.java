@@ -14,8 +14,9 @@ import java.util.concurrent.CopyOnWriteArraySet;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.function.Consumer;
 
-/** One {@code sendoff worker} process, and the lines of docs/reference/worker-protocol.md. */
+/** One {@code sendoff worker} process, and the lines of docs/contributing/worker-protocol.md. */
 final class Relay {
+    static final int PROTOCOL = 6;
     static final int EXIT_SECONDS = 15;
     private static final int LINES_MAX = 100_000;
     private static final long HINT_NS = 1_000_000;
@@ -80,7 +81,7 @@ final class Relay {
     }
 
     /** Reads until the process has ended, and returns why it did. */
-    SendoffException serve(Consumer<Object> deliver, Consumer<Object> abort, PoolRequests pool, Protocol protocol) {
+    SendoffException serve(Consumer<Object> deliver, Consumer<Object> abort, PoolRequests pool) {
         String reason = null;
         RUNNING.add(this);
         try (var output = process.inputReader(UTF_8); silence) {
@@ -100,7 +101,7 @@ final class Relay {
                         String error = Json.field(line, "error");
                         drains.remove().complete(error == null ? null : Binary.error("relay", error));
                     }
-                    case "error" -> reason = protocol.explain(Json.field(line, "error"));
+                    case "error" -> reason = Json.field(line, "error");
                     default -> { }
                 }
             }

@@ -15,7 +15,7 @@ final class Silence implements AutoCloseable {
     private static final long CHECK_INTERVAL_MS = 1000;
     private final AtomicLong countedMs = new AtomicLong();
     private final CountDownLatch closed = new CountDownLatch(1);
-    /** Zero until the first heartbeat. Older relays write none. */
+    /** Zero until the first heartbeat tells the limit. */
     private volatile long maxMs;
     /** False while the reader is busy with a line, as in the application's logger. */
     private volatile boolean isWaiting;

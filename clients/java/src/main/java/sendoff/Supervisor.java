@@ -22,7 +22,6 @@ final class Supervisor {
     /** For each subscriber's handlers that ignore their timeout. It exceeds the 100 hung calls that the relay allows. */
     private static final int SPARE_THREADS = 128;
     private final Worker worker;
-    private final Protocol protocol;
     private final Map<String, Object> start;
     private final Semaphore turns;
     private final int concurrency;
@@ -41,9 +40,8 @@ final class Supervisor {
         this.concurrency = concurrency;
         this.isForDrain = isForDrain;
         pool = new PoolRequests(worker);
-        protocol = Protocol.neededBy(worker.subscribers.values());
         var subscribers = worker.subscribers.values().stream().map(subscriber -> subscriber.options).toList();
-        start = new HashMap<>(Map.of("type", "start", "protocol", protocol.version(), "concurrency", concurrency, "log", true,
+        start = new HashMap<>(Map.of("type", "start", "protocol", Relay.PROTOCOL, "concurrency", concurrency, "log", true,
             "heartbeat", true, "subscribers", subscribers));
         turns = new Semaphore(concurrency, true);
     }
@@ -104,7 +102,7 @@ final class Supervisor {
             current.ready.thenRun(() -> started.complete(null));
             started.completeOnTimeout(null, START_SECONDS, SECONDS);
             return current.serve(line -> dispatch(new Attempt(worker, current, turns, line)),
-                line -> attempts.forEach(attempt -> attempt.abortIf(current, line)), pool, protocol);
+                line -> attempts.forEach(attempt -> attempt.abortIf(current, line)), pool);
         } catch (RuntimeException error) {
             return error;
         }

@@ -283,7 +283,6 @@ public final class Worker implements AutoCloseable {
 
     /** Also sets {@link Tick#since}. With null, the relay chooses it. */
     public void runTick(String name, Instant at, Instant since) throws Exception {
-        // A worker without schedules may have an older relay, which would ignore the tick.
         Check.that(subscribers.containsKey(name) && subscribers.get(name).isSchedule(), "the worker has no schedule called " + name);
         var tick = new HashMap<>(Map.of("name", name, "at", at.toString()));
         if (since != null) tick.put("since", since.toString());

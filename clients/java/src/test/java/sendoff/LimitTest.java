@@ -10,7 +10,6 @@ import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
-import java.util.function.Consumer;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
@@ -134,21 +133,6 @@ class LimitTest extends WorkerFixture {
                 refusing.subscribe("sync", "jobs", _ -> { }).limit(limit);
                 assertRefused(refusing::start, "sync", field);
             }
-        });
-    }
-
-    @Test
-    void anOlderBinaryIsRefusedByTheOptionsName() {
-        Map<String, Consumer<Subscriber>> settersByOption = Map.of(
-            "limit", subscriber -> subscriber.limit(ONE_AT_ONCE),
-            "groupBy", subscriber -> subscriber.groupBy("tenant"),
-            "groupLimit", subscriber -> subscriber.groupLimit(ONE_AT_ONCE));
-
-        settersByOption.forEach((option, setter) -> {
-            var subscriber = new Subscriber("sync", List.of("jobs"), _ -> { });
-            setter.accept(subscriber);
-            assertEquals(new Protocol(5, "subscriber \"sync\" uses " + option + ", which needs sendoff 0.1.7 or later"),
-                Protocol.neededBy(List.of(subscriber)));
         });
     }
 

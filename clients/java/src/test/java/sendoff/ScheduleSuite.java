@@ -18,7 +18,6 @@ import java.util.Map;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
-import java.util.function.Consumer;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Tag;
@@ -214,16 +213,6 @@ abstract class ScheduleSuite extends Fixture {
     }
 
     @Test
-    void periodMaxNeedsANewerBinaryThanASchedule() {
-        worker.schedule("plain", NIGHTLY, (delivery, tick) -> { });
-        assertEquals(3, Protocol.neededBy(worker.subscribers.values()).version());
-
-        worker.schedule("capped", NIGHTLY, (delivery, tick) -> { }).periodMax(Duration.ofDays(1));
-        assertEquals(new Protocol(4, "subscriber \"capped\" uses periodMax, which needs sendoff 0.1.6 or later"),
-            Protocol.neededBy(worker.subscribers.values()));
-    }
-
-    @Test
     void theRelayGetsAListenersBroker() {
         class Remote {
             @SendoffListener(name = "remote", topics = "orders", broker = "${orders.broker:stdout:}")
@@ -286,25 +275,6 @@ abstract class ScheduleSuite extends Fixture {
                 beans.getBean(Worker.class).start();
             }
         }));
-    }
-
-    @Test
-    void anOlderBinaryIsRefusedOnlyForWhatItLacks() {
-        worker.subscribe("plain", "a", delivery -> { }).attemptsMax(3);
-        assertEquals(2, Protocol.neededBy(worker.subscribers.values()).version());
-        Map.<String, Consumer<Worker>>of(
-            "schedule", each -> each.schedule("new", NIGHTLY, (delivery, tick) -> { }),
-            "latest", each -> each.subscribe("new", "a", delivery -> { }).latest(),
-            "waitFor", each -> each.subscribe("new", "a", delivery -> { }).waitFor(Duration.ofSeconds(1)),
-            "continueAfterGiveUp", each -> each.subscribe("new", "a", delivery -> { }).continueAfterGiveUp()
-        ).forEach((feature, subscribe) -> {
-            try (var refusing = newWorker()) {
-                refusing.subscribe("plain", "a", delivery -> { });
-                subscribe.accept(refusing);
-                assertEquals(new Protocol(3, "subscriber \"new\" uses " + feature + ", which needs sendoff 0.1.5 or later"),
-                    Protocol.neededBy(refusing.subscribers.values()));
-            }
-        });
     }
 
     private Worker newWorker() {

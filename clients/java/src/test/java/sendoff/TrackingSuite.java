@@ -288,8 +288,7 @@ abstract class TrackingSuite extends WorkerFixture {
 
             Map<String, Subscriber> subscribers = beans.getBean(Worker.class).subscribers;
             assertEquals(2000L, subscribers.get("report").options.get("discard_after_ms"));
-            assertEquals(new Protocol(5, "subscriber \"test\" uses discardAfter, which needs sendoff 0.1.7 or later"),
-                Protocol.neededBy(subscribers.values()));
+            assertEquals(1000L, subscribers.get("test").options.get("discard_after_ms"));
 
             commitAll(job("m"));
             awaitState("m", "discarded");
