@@ -115,7 +115,7 @@ func (c *Client[Tx]) Sent(ctx context.Context, tx Tx) ([]Message, error) {
 func (c *Client[Tx]) ResetForTests(ctx context.Context, tx Tx) error {
 	const common = `outbox message_key inbox inbox_claim inbox_quarantine outbox_fanned_out outbox_delivery outbox_outcome
 		outbox_abort outbox_result outbox_activity barrier_result barrier_evidence barrier_member`
-	own := [...]string{driver.Postgres: "barrier", driver.MySQL: "barrier_state barrier barrier_lock blocker", driver.SQLite: "barrier_group barrier"}
+	own := [...]string{driver.Postgres: "barrier", driver.MySQL: "barrier_state barrier barrier_lock outbox_blocker", driver.SQLite: "barrier_group barrier"}
 	for _, table := range slices.Concat(strings.Fields(common), strings.Fields(own[c.dialect])) {
 		if _, err := c.driver.Executor(tx).Exec(ctx, "DELETE FROM "+c.prefix+table); err != nil {
 			return err

@@ -183,6 +183,7 @@ export class Supervisor implements Supervision {
     }
   }
 
+  /** Has the server end the transaction even if nothing more reaches it. The application's own limits stay if they are lower. */
   #limiting(limitMs: number): string {
     return `SELECT ${POSTGRES_SESSION}, ${recordingCall(this.#keys, limitMs)} AS added`;
   }
@@ -208,7 +209,6 @@ export class Supervisor implements Supervision {
   }
 }
 
-/** Has the server end the transaction even if nothing more reaches it. The application's own limits stay if they are lower. */
 /**
  * For a driver that hides its connection, whose rollback would wait for a running statement. Until `done` settles, this
  * cancels the session's statements whenever the pool has a connection to spare.

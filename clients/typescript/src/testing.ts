@@ -19,7 +19,7 @@ const TABLES = [
 ];
 const MORE_TABLES: Record<Dialect, string[]> = {
   postgres: ["barrier"],
-  mysql: ["barrier_state", "barrier", "barrier_lock", "blocker"],
+  mysql: ["barrier_state", "barrier", "barrier_lock", "outbox_blocker"],
   sqlite: ["barrier_group", "barrier"],
 };
 

@@ -2,7 +2,7 @@
 
 use std::io::{IsTerminal, Write};
 
-use sendoff::{Error, ErrorKind};
+use sendoff_core::{Error, ErrorKind};
 
 use crate::exit::{Exit, Failure};
 use crate::output::Format;

@@ -1,7 +1,7 @@
 //! Exit codes, and the failure type that carries one. [`crate::output`] prints failures.
 
-use sendoff::barrier::{Refusal, RefusalCode};
-use sendoff::{Error, ErrorKind};
+use sendoff_core::barrier::{Refusal, RefusalCode};
+use sendoff_core::{Error, ErrorKind};
 
 /// The program's exit codes. They are part of its interface: scripts rely on them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! The listener for the routes of [`sendoff::server`]: connection limits and graceful shutdown.
+//! The listener for the routes of [`sendoff_server as server`]: connection limits and graceful shutdown.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use axum::Router;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use sendoff::{Error, ErrorKind, Result};
+use sendoff_core::{Error, ErrorKind, Result};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sendoff::babelqueue::outbox::EnvelopeRows;
-use sendoff::event::EventRows;
-use sendoff::external::HiddenRows;
-use sendoff::store::{MessageRows, ReadRow};
-use sendoff::{Error, ExternalTable, Layout, store_drivers};
+use sendoff_core::Error;
+use sendoff_core::store::{MessageRows, ReadRow};
+use sendoff_formats::babelqueue::outbox::EnvelopeRows;
+use sendoff_formats::event::EventRows;
+use sendoff_stores::HiddenRows;
+use sendoff_stores::{ExternalTable, Layout, store_drivers};
 
 use crate::configuration::{Configuration, settings};
 use crate::exit::Failure;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use sendoff::Result;
-use sendoff::server::{Admin, Api, Monitor};
+use sendoff_core::Result;
+use sendoff_server::{Admin, Api, Monitor};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 

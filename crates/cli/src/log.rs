@@ -6,10 +6,10 @@ mod redirect;
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use sendoff::message::split_subscriber;
-use sendoff::relay::{Alert, Hold, Report};
-use sendoff::server::operations::display;
-use sendoff::{Error, Message, PublishError};
+use sendoff_core::message::split_subscriber;
+use sendoff_core::relay::{Alert, Hold, Report};
+use sendoff_core::{Error, Message, PublishError};
+use sendoff_server::operations::display;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::SubscriberExt;
 

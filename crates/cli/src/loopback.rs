@@ -3,7 +3,7 @@
 use std::io::ErrorKind as Io;
 use std::net::Ipv4Addr;
 
-use sendoff::{Error, ErrorKind, Result};
+use sendoff_core::{Error, ErrorKind, Result};
 use tokio::net::TcpListener;
 
 /// How many ports after the requested one are tried.

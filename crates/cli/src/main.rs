@@ -48,7 +48,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::error::{ContextValue, ErrorKind as Misread};
-use sendoff::{Error, ErrorKind};
+use sendoff_core::{Error, ErrorKind};
 
 use arguments::{Arguments, Command, ConfigCommand, ImportCommand};
 use configuration::{Configuration, Value};
@@ -122,7 +122,7 @@ fn usage_error(error: &clap::Error) -> String {
         if let ContextValue::String(typed) = value {
             // Rendering has already removed ANSI sequences from the argument.
             let quoted = redact::usage_error(&clap::builder::StyledStr::from(typed).to_string());
-            text = text.replace(&quoted, &sendoff::text::escape(&quoted));
+            text = text.replace(&quoted, &sendoff_core::text::escape(&quoted));
         }
     }
     text

@@ -4,10 +4,10 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 
-use sendoff::barrier::{MEMBERS_MAX, MemberName, Refusal, RefusalCode};
-use sendoff::server::json::{Members, misread};
-use sendoff::text::{self, Line, Lines};
-use sendoff::{Error, ErrorKind};
+use sendoff_core::barrier::{MEMBERS_MAX, MemberName, Refusal, RefusalCode};
+use sendoff_core::text::{self, Line, Lines};
+use sendoff_core::{Error, ErrorKind};
+use sendoff_server::json::{Members, misread};
 
 use crate::exit::Failure;
 

@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sendoff::backend::Store;
-use sendoff::consumer::{ConsumerProgress, ConsumerStatus};
-use sendoff::relay::Progress;
+use sendoff_core::backend::Store;
+use sendoff_core::consumer::{ConsumerProgress, ConsumerStatus};
+use sendoff_core::relay::Progress;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};

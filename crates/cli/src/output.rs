@@ -5,10 +5,10 @@ use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use sendoff::Error;
-use sendoff::barrier::Refusal;
-pub(crate) use sendoff::server::operations::display::{counted, grouped, plural, shown};
-use sendoff::text::{escape, escape_json};
+use sendoff_core::Error;
+use sendoff_core::barrier::Refusal;
+use sendoff_core::text::{escape, escape_json};
+pub(crate) use sendoff_server::operations::display::{counted, grouped, plural, shown};
 use serde::Serialize;
 use serde_json::json;
 

@@ -1,6 +1,6 @@
 //! Makes a store check its server's certificate at least as strictly as the application's pool does.
 
-use sendoff::backend::resolve_url;
+use sendoff_stores::resolve_url;
 
 /// Weakest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -95,7 +95,11 @@ struct Address {
 impl Address {
     fn read(text: &str) -> Option<Self> {
         // The translation turns libpq's `host=... dbname=...` into a URL.
-        let url = if text.contains("://") { text.to_owned() } else { sendoff::translate_url(text) };
+        let url = if text.contains("://") {
+            text.to_owned()
+        } else {
+            sendoff_stores::translate_url(text)
+        };
 
         let is_postgres = match url.split_once("://")?.0 {
             "postgres" | "postgresql" => true,

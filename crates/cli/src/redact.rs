@@ -5,7 +5,7 @@
 /// A URL or `key=value` string without its secrets. A webhook's URL follows the webhook's rules.
 pub(crate) fn masked(text: &str) -> String {
     if is_webhook(text) {
-        let address = sendoff::Target::read(text);
+        let address = sendoff_brokers::Target::read(text);
         return address.map_or_else(|_| "***".to_owned(), |address| address.to_string());
     }
     let (scheme, rest) = text.split_at(scheme_len(text));
@@ -138,7 +138,7 @@ mod tests {
     #[test]
     #[cfg(feature = "postgres")]
     fn no_part_of_an_unescaped_password_is_shown_by_the_mask_or_the_store() {
-        use sendoff::postgres::{PostgresOptions, PostgresStore};
+        use sendoff_stores::postgres::{PostgresOptions, PostgresStore};
         let signs = ["", "@", ":", "/", "?", "&", "=", " ", "'", "\\", ";", ",", "://", "?pwd="];
         for format in [
             "postgres://u:{}@h:1/d",

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use sendoff::{Error, ErrorKind, Result};
+use sendoff_core::{Error, ErrorKind, Result};
 
 /// A shorter stored secret is truncated or invalid.
 const SECRET_CHARACTERS_MIN: usize = 32;
@@ -32,7 +32,7 @@ pub(crate) fn load_or_create(path: &Path) -> Result<String> {
             .subject(path.display().to_string())
             .caused_by(error)
     };
-    match sendoff::text::read_file(path) {
+    match sendoff_core::text::read_file(path) {
         Ok(text) if text.trim().len() >= SECRET_CHARACTERS_MIN => {
             return Ok(text.trim().to_owned());
         }

@@ -5,8 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
-use sendoff::store::Finding;
-use sendoff::{Message, PublishError, Publisher, target_drivers};
+use sendoff_brokers::target_drivers;
+use sendoff_core::store::Finding;
+use sendoff_core::{Message, PublishError, Publisher};
 
 use crate::configuration::{Configuration, TargetEntry, settings};
 

@@ -5,9 +5,9 @@ use axum::extract::{OriginalUri, Request, State};
 use axum::middleware::map_request_with_state;
 use axum::response::Redirect;
 use axum::routing::{any, get};
-use sendoff::Result;
-use sendoff::backend::Options;
-use sendoff::server::{no_console, not_found};
+use sendoff_core::Result;
+use sendoff_core::backend::Options;
+use sendoff_server::{no_console, not_found};
 
 use crate::configuration::settings::ADMIN_BASE_PATH;
 

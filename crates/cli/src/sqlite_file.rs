@@ -4,8 +4,8 @@
 
 use std::path::{Path, PathBuf};
 
-use sendoff::backend::resolve_url;
-use sendoff::{Error, Result};
+use sendoff_core::{Error, Result};
+use sendoff_stores::resolve_url;
 
 /// The URLs that a store's setting can mean. There is always one, and there are several only for SQLite.
 #[derive(Debug, Clone)]

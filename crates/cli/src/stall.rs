@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use sendoff::relay::StallDetector;
-use sendoff::server::Monitor;
-use sendoff::store::{Stall, StallCause};
-use sendoff::{ErrorKind, Result};
+use sendoff_core::relay::StallDetector;
+use sendoff_core::store::{Stall, StallCause};
+use sendoff_core::{ErrorKind, Result};
+use sendoff_server::Monitor;
 
 use crate::configuration::{Configuration, settings};
 use crate::layout::Table;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use sendoff::{Error, ErrorKind, Result};
+use sendoff_core::{Error, ErrorKind, Result};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 

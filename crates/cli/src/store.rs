@@ -4,15 +4,16 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sendoff::backend::{self, Setting};
-use sendoff::file::FolderKeys;
+use sendoff_brokers::file::FolderKeys;
+use sendoff_core::backend::{self, Setting};
+use sendoff_core::store::delivery::Subscribers;
+use sendoff_core::store::{Finding, PauseStatus, SlotStatus};
+use sendoff_core::{Error, ErrorKind};
+pub(crate) use sendoff_server::operations::display::quoted;
+use sendoff_server::operations::pauses;
 #[cfg(feature = "postgres")]
-use sendoff::postgres::PostgresStore;
-pub(crate) use sendoff::server::operations::display::quoted;
-use sendoff::server::operations::pauses;
-use sendoff::store::delivery::Subscribers;
-use sendoff::store::{Finding, PauseStatus, SlotStatus};
-use sendoff::{Error, ErrorKind, StoreContext, store_drivers};
+use sendoff_stores::postgres::PostgresStore;
+use sendoff_stores::{StoreContext, store_drivers};
 
 use crate::configuration::{Configuration, FILE_DEFAULT, Origin, settings};
 use crate::exit::{Exit, Failure};

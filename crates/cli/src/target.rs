@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use sendoff::publisher::Publisher;
-use sendoff::relay::{Routes, RoutesBuilder};
-use sendoff::{Error, ErrorKind, Subscriber, TargetDriver, target_drivers};
+use sendoff_brokers::{Subscriber, TargetDriver, target_drivers};
+use sendoff_core::publisher::Publisher;
+use sendoff_core::relay::{Routes, RoutesBuilder};
+use sendoff_core::{Error, ErrorKind};
 
 use crate::configuration::{Configuration, FILE_DEFAULT, Origin, settings};
 use crate::exit::{Exit, Failure};

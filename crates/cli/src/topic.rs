@@ -1,7 +1,7 @@
 //! Checks the topic patterns that an operator types.
 
-use sendoff::Result;
-use sendoff::message::TopicPattern;
+use sendoff_core::Result;
+use sendoff_core::message::TopicPattern;
 
 /// The search itself would take `orders*` literally, because the console links to any topic.
 pub(crate) fn check(pattern: Option<&str>) -> Result<()> {

@@ -1,9 +1,9 @@
 //! Opens and checks the WAL store that the configuration describes.
 
-use sendoff::Error;
-use sendoff::debezium::check_placeholders;
-use sendoff::postgres::{PostgresStore, WalOptions, WalStore};
-use sendoff::store::doctor::{Doctor, Finding, Limits};
+use sendoff_core::Error;
+use sendoff_core::store::doctor::{Doctor, Finding, Limits};
+use sendoff_formats::debezium::check_placeholders;
+use sendoff_stores::postgres::{PostgresStore, WalOptions, WalStore};
 
 use crate::configuration::{Configuration, settings};
 use crate::redact::masked;
@@ -59,7 +59,7 @@ pub(crate) async fn examine(
     configuration: &Configuration,
     limits: &Limits,
     findings: &mut Vec<Finding>,
-) -> sendoff::Result<()> {
+) -> sendoff_core::Result<()> {
     if configuration.layout()?.is_some() {
         let slots = store::slots_beside_table(configuration).await;
         findings.extend(slots.iter().map(|slot| slot.finding(limits)));

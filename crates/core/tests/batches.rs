@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use sendoff_core::backend::Store;
+use sendoff_core::barrier::members::Removal;
 use sendoff_core::barrier::{
     Ack, AckBatch, BATCH_HEADER, BarrierAdmin, Barriers, Change, MemberName, OnDeadline, Outcome,
     PlanBuilder, Reason, Which,
@@ -142,7 +143,7 @@ async fn a_member_waits_five_minutes_for_its_subscriber() {
 async fn a_member_fails_when_its_subscriber_is_removed() {
     let shop = Shop::with(plan(), &messages("wait")).await;
     shop.run(">", 3).await;
-    remove_subscriber(&shop.store, "rows").await.unwrap();
+    remove_subscriber(&shop.store, "rows", Removal::Fail).await.unwrap();
     shop.run(">", 3).await;
     assert_eq!(shop.errors().await, ["no_route: its subscriber was removed"]);
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use sendoff_core::ErrorKind;
+use sendoff_core::barrier::members::Removal;
 use sendoff_core::consumer::HandlerError;
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::schedule::{Schedule, Tick};
@@ -166,7 +167,7 @@ async fn a_schedule_runs_only_where_it_is_declared_and_stays_until_it_is_removed
     assert_eq!((status.state(), status.waiting), (SubscriberState::NoWorker, 0));
     assert_eq!(status.schedule.unwrap().overdue.as_secs(), 15);
     for seconds in [7, 10] {
-        assert!(remove_subscriber(&report.shop.store, "report").await.unwrap());
+        assert!(remove_subscriber(&report.shop.store, "report", Removal::Fail).await.unwrap().0);
         report.run(&scheduled, seconds).await;
     }
     assert_eq!(report.done(), "0..10 30..40 40..50");

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use sendoff_core::backend::Store;
+use sendoff_core::barrier::members::Removal;
 use sendoff_core::consumer::{BrokerQueue, Subscription};
 use sendoff_core::inbox::{ConsumerName, DeliveryQuery, WhichDelivery};
 use sendoff_core::memory::MemoryStore;
@@ -198,7 +199,7 @@ async fn a_stopped_subscriber_gets_its_messages_until_it_is_removed() {
     fixture.worker(&[BILLING]).run(sleep(A_WHILE)).await;
     assert_eq!(fixture.ids("billing"), Vec::from_iter(0..100));
 
-    assert!(remove_subscriber(&fixture.store, "billing").await.unwrap());
+    assert!(remove_subscriber(&fixture.store, "billing", Removal::Fail).await.unwrap().0);
     fixture.send("orders", 100..110);
     let check = async {
         sleep(A_WHILE).await;

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
 
-use sendoff::relay::Hold;
+use sendoff_core::relay::Hold;
 use serde::Serialize;
 use uuid::Uuid;
 

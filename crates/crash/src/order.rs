@@ -4,8 +4,8 @@
 //! rather than a stored copy. It begins with the order's id, which exposes a delivery under the
 //! wrong id.
 
-use sendoff::time::Timestamp;
-use sendoff::{Message, Result};
+use sendoff_core::time::Timestamp;
+use sendoff_core::{Message, Result};
 use uuid::Uuid;
 
 /// The source of every message.
@@ -68,7 +68,7 @@ impl Order {
     /// Builds the order's message.
     ///
     /// # Errors
-    /// Those of [`sendoff::message::MessageBuilder::build`].
+    /// Those of [`sendoff_core::message::MessageBuilder::build`].
     pub fn message(&self, topic: &str, due_at: Option<Timestamp>) -> Result<Message> {
         let mut message = Message::builder(SOURCE, topic)
             .id(self.id.to_string())

@@ -5,12 +5,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sendoff::mysql::{MySqlOptions, MySqlStore};
-use sendoff::postgres::{PostgresOptions, PostgresStore, WalOptions, WalStore};
-use sendoff::relay::{Backoff, Hold, RelayCounters, RelaySettings, RowLockRelay, RowLockSettings};
-use sendoff::sqlite::{SqliteOptions, SqliteStore};
-use sendoff::store::{ClaimStore, OutboxStore};
-use sendoff::{Relay, Target};
+use sendoff_brokers::Target;
+use sendoff_core::Relay;
+use sendoff_core::relay::{
+    Backoff, Hold, RelayCounters, RelaySettings, RowLockRelay, RowLockSettings,
+};
+use sendoff_core::store::{ClaimStore, OutboxStore};
+use sendoff_stores::mysql::{MySqlOptions, MySqlStore};
+use sendoff_stores::postgres::{PostgresOptions, PostgresStore, WalOptions, WalStore};
+use sendoff_stores::sqlite::{SqliteOptions, SqliteStore};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::failed;

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
-use sendoff::relay::Hold;
-use sendoff::store::{Stats, Which};
+use sendoff_core::relay::Hold;
+use sendoff_core::store::{Stats, Which};
 
 use crate::environment::{Environment, StoreKind, TargetKind};
 use crate::failed;
@@ -286,7 +286,7 @@ impl<'a> Run<'a> {
                 if stats.quarantined > 0 {
                     admin.requeue(&Which::All).await?;
                 }
-                Ok::<Stats, sendoff::Error>(stats)
+                Ok::<Stats, sendoff_core::Error>(stats)
             });
             self.relays.check_alive()?;
             match stats {

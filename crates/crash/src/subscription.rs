@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sendoff::backend::Options;
-use sendoff::consumer::Subscription;
-use sendoff::inbox::ConsumerName;
-use sendoff::nats::SubscriptionOptions;
-use sendoff::{Error, Result, target_drivers};
+use sendoff_brokers::nats::SubscriptionOptions;
+use sendoff_brokers::target_drivers;
+use sendoff_core::backend::Options;
+use sendoff_core::consumer::Subscription;
+use sendoff_core::inbox::ConsumerName;
+use sendoff_core::{Error, Result};
 
 const ACK_WAIT: Duration = Duration::from_millis(1_200);
 

@@ -4,12 +4,12 @@
 
 use std::time::{Duration, Instant};
 
-use sendoff::mysql::{MySqlOptions, MySqlStore};
-use sendoff::store::OutboxAdmin;
 use sendoff_conformance::servers::{MySql, MySqlGroup};
+use sendoff_core::store::OutboxAdmin;
 use sendoff_crash::environment::{Environment, TargetKind};
 use sendoff_crash::ledger::{Explained, Ledger};
 use sendoff_crash::writers::Writers;
+use sendoff_stores::mysql::{MySqlOptions, MySqlStore};
 
 use crate::failover::start_relays;
 

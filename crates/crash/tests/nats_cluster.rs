@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use async_nats::jetstream::{self, Context};
 use async_trait::async_trait;
-use sendoff::consumer::{ConsumerSettings, Handled, Step, StepError};
-use sendoff::inbox::ConsumerName;
-use sendoff::memory::MemoryStore;
-use sendoff::nats::{NatsSubscription, SubscriptionOptions};
-use sendoff::{Consumer, Inbox, Message};
+use sendoff_brokers::nats::{NatsSubscription, SubscriptionOptions};
 use sendoff_conformance::cases::scaled;
 use sendoff_conformance::servers::{NatsCluster, NatsConfig, Proxy};
+use sendoff_core::consumer::{ConsumerSettings, Handled, Step, StepError};
+use sendoff_core::inbox::ConsumerName;
+use sendoff_core::memory::MemoryStore;
+use sendoff_core::{Consumer, Inbox, Message};
 use sendoff_crash::environment::{Environment, StoreKind, TargetKind};
 use sendoff_crash::ledger::{Arrival, Explained, Ledger};
 use sendoff_crash::relays::Relays;

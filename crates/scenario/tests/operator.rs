@@ -8,7 +8,7 @@ use sendoff_core::barrier::{Ack, AckBatch, BarrierId, Change, MemberName, Outcom
 use sendoff_core::store::{
     ActionOutcome, MessageAction, MessageRef, PauseScope, Resend, Wanted, Which,
 };
-use sendoff_core::worker::{remove_subscriber_with, run_now};
+use sendoff_core::worker::{remove_subscriber, run_now};
 
 use crate::database::Write;
 use crate::entries::Command;
@@ -178,7 +178,7 @@ impl<'a> Operation<'a> {
     }
 
     async fn remove(&self, removal: Removal) -> Option<()> {
-        let removed = remove_subscriber_with(&self.world.store, RETIRED, removal).await.unwrap();
+        let removed = remove_subscriber(&self.world.store, RETIRED, removal).await.unwrap();
         removed.0.then(|| self.record(Some(RETIRED), None, false))
     }
 

@@ -5,10 +5,10 @@
 use std::collections::{BTreeMap, HashMap};
 
 use hyper::HeaderMap;
-use sendoff::message::StoredMessage;
 use sendoff::time::{Clock, Timestamp};
 use sendoff::webhook::{WebhookOptions, WebhookPublisher, WebhookSecret, read_delivery};
 use sendoff::{Message, Publisher, Result};
+use sendoff_core::message::StoredMessage;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;

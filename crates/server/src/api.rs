@@ -87,6 +87,7 @@ impl Api {
 
     /// Adds `/v1/tenants/{tenant}/callbacks/{name}`, which calls a tenant's script.
     #[cfg(feature = "script")]
+    #[doc(hidden)]
     pub fn tenants(self, tenants: Tenants) -> Self {
         Self { tenants: Some(tenants), ..self }
     }

@@ -93,15 +93,6 @@ CREATE TABLE sendoff_barrier_state (
     PRIMARY KEY (barrier)
 );
 
-CREATE TABLE sendoff_blocker (
-    seq bigint NOT NULL,
-    key_hash bigint,
-    mark varbinary(2048),
-    PRIMARY KEY (seq),
-    INDEX by_key (key_hash, seq),
-    INDEX by_mark (mark, seq)
-);
-
 CREATE TABLE sendoff_failure (
     seq bigint NOT NULL,
     check_at bigint NOT NULL,
@@ -173,7 +164,7 @@ CREATE TABLE sendoff_lane (
     owner varbinary(255),
     epoch bigint NOT NULL DEFAULT '0',
     lease_until bigint NOT NULL DEFAULT '0',
-    floor bigint NOT NULL DEFAULT '0',
+    low_watermark bigint NOT NULL DEFAULT '0',
     PRIMARY KEY (lane)
 );
 
@@ -240,6 +231,15 @@ CREATE TABLE sendoff_outbox_activity (
     failing_since bigint,
     subscriber varbinary(80) NOT NULL,
     PRIMARY KEY (length_us, start_at, subscriber)
+);
+
+CREATE TABLE sendoff_outbox_blocker (
+    seq bigint NOT NULL,
+    key_hash bigint,
+    mark varbinary(2048),
+    PRIMARY KEY (seq),
+    INDEX by_key (key_hash, seq),
+    INDEX by_mark (mark, seq)
 );
 
 CREATE TABLE sendoff_outbox_delivery (
@@ -385,6 +385,7 @@ CREATE TABLE sendoff_outbox_worker (
     seen_at bigint NOT NULL,
     lease_us bigint NOT NULL,
     running longblob,
+    version varbinary(64) NOT NULL,
     PRIMARY KEY (id)
 );
 
@@ -392,14 +393,8 @@ CREATE TABLE sendoff_pause (
     kind varbinary(16) NOT NULL,
     name varbinary(1024) NOT NULL,
     reason blob NOT NULL,
-    paused_at bigint NOT NULL,
+    created_at bigint NOT NULL,
     PRIMARY KEY (kind, name)
-);
-
-CREATE TABLE sendoff_progress (
-    slot smallint NOT NULL,
-    published_at bigint NOT NULL,
-    PRIMARY KEY (slot)
 );
 
 CREATE TABLE sendoff_relay (
@@ -423,6 +418,7 @@ CREATE TABLE sendoff_schema_version (
 CREATE TABLE sendoff_tally (
     slot smallint NOT NULL,
     published bigint NOT NULL,
+    published_at bigint,
     PRIMARY KEY (slot)
 );
 

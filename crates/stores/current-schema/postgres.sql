@@ -223,7 +223,7 @@ CREATE TABLE sendoff.lane (
     owner text,
     epoch bigint NOT NULL DEFAULT 0,
     lease_until timestamp with time zone,
-    floor bigint NOT NULL DEFAULT 0,
+    low_watermark bigint NOT NULL DEFAULT 0,
     CONSTRAINT lane_pkey PRIMARY KEY (lane)
 ) WITH (fillfactor=25, autovacuum_vacuum_threshold=1000);
 
@@ -255,17 +255,16 @@ CREATE TABLE sendoff.outbox (
     last_error text,
     quarantine_reason text,
     parked text COLLATE "C",
-    holds boolean NOT NULL DEFAULT true,
+    holds_key boolean NOT NULL DEFAULT true,
     CONSTRAINT outbox_pkey PRIMARY KEY (seq)
 ) WITH (autovacuum_vacuum_scale_factor=0.05, autovacuum_vacuum_threshold=10000, autovacuum_analyze_scale_factor=0.5, autovacuum_analyze_threshold=100000, vacuum_truncate=false);
-CREATE INDEX outbox_blockers ON sendoff.outbox USING btree (lane, key, seq) WHERE retry_at IS NOT NULL OR quarantined_at IS NOT NULL;
 CREATE INDEX outbox_held ON sendoff.outbox USING btree (lane, key, seq) WHERE held;
-CREATE INDEX outbox_holders ON sendoff.outbox USING btree (lane, key, seq) WHERE COALESCE(retry_at, quarantined_at) IS NOT NULL AND holds;
+CREATE INDEX outbox_holders ON sendoff.outbox USING btree (lane, key, seq) WHERE COALESCE(retry_at, quarantined_at) IS NOT NULL AND holds_key;
 CREATE INDEX outbox_lane_missing ON sendoff.outbox USING btree (seq) WHERE lane < 0;
 CREATE INDEX outbox_parked ON sendoff.outbox USING btree (parked, lane, seq) WHERE parked IS NOT NULL;
 CREATE INDEX outbox_quarantine ON sendoff.outbox USING btree (seq) WHERE quarantined_at IS NOT NULL;
 CREATE INDEX outbox_ready ON sendoff.outbox USING btree (lane, seq) WHERE due_at IS NULL AND retry_at IS NULL AND quarantined_at IS NULL AND NOT held;
-CREATE INDEX outbox_stop ON sendoff.outbox USING btree (seq) WHERE retry_at IS NOT NULL AND quarantined_at IS NULL AND NOT held AND holds;
+CREATE INDEX outbox_stop ON sendoff.outbox USING btree (seq) WHERE retry_at IS NOT NULL AND quarantined_at IS NULL AND NOT held AND holds_key;
 CREATE INDEX outbox_waiting ON sendoff.outbox USING btree (lane, COALESCE(retry_at, due_at), seq) WHERE (due_at IS NOT NULL OR retry_at IS NOT NULL) AND quarantined_at IS NULL AND NOT held;
 CREATE TRIGGER outbox_record_keys AFTER INSERT ON sendoff.outbox REFERENCING NEW TABLE AS sent FOR EACH STATEMENT EXECUTE FUNCTION sendoff.record_keys();
 CREATE TRIGGER zz_outbox_check BEFORE INSERT OR UPDATE OF id, source, topic, key, lane ON sendoff.outbox FOR EACH ROW EXECUTE FUNCTION sendoff.check_message(); -- ENABLE ALWAYS
@@ -333,7 +332,8 @@ CREATE TABLE sendoff.outbox_delivery (
     claimed_at bigint,
     started_at bigint,
     group_name text COLLATE "C",
-    CONSTRAINT outbox_delivery_pkey PRIMARY KEY (seq)
+    CONSTRAINT outbox_delivery_pkey PRIMARY KEY (seq),
+    CONSTRAINT workers_need_sendoff_0_2 CHECK (claim IS NULL OR worker !~~ '%-worker'::text) NOT VALID
 ) WITH (autovacuum_vacuum_scale_factor=0.02, autovacuum_vacuum_threshold=10000, vacuum_truncate=false);
 CREATE INDEX outbox_delivery_claim ON sendoff.outbox_delivery USING btree (claim) WHERE claim IS NOT NULL;
 CREATE INDEX outbox_delivery_group ON sendoff.outbox_delivery USING btree (queue, group_name, COALESCE(ready_at, '-1'::integer::bigint), seq) WHERE group_name IS NOT NULL AND COALESCE(ready_at, '-1'::integer::bigint) >= 0;
@@ -451,6 +451,7 @@ CREATE TABLE sendoff.outbox_worker (
     seen_at bigint NOT NULL,
     lease_us bigint NOT NULL,
     running text,
+    version text NOT NULL,
     CONSTRAINT outbox_worker_pkey PRIMARY KEY (id)
 ) WITH (fillfactor=25);
 
@@ -476,7 +477,6 @@ CREATE TABLE sendoff.relay (
     lease_us bigint,
     CONSTRAINT relay_pkey PRIMARY KEY (id)
 ) WITH (fillfactor=25, autovacuum_vacuum_threshold=1000);
-CREATE TRIGGER outbox_refuse_old_relay BEFORE INSERT ON sendoff.relay FOR EACH ROW WHEN (new.version ~ '^0[.]1[.][0-3]$'::text AND strpos(COALESCE(new.target, ''::text), ' (worker:'::text) = 0) EXECUTE FUNCTION sendoff.outbox_refuse_old_relay();
 
 CREATE TABLE sendoff.resent (
     seq bigint NOT NULL,
@@ -3180,7 +3180,7 @@ DECLARE
     seqs bigint[] := ARRAY(SELECT seq FROM sendoff.outbox WHERE lane < 0 ORDER BY seq LIMIT rows_max FOR NO KEY UPDATE);
 BEGIN
     UPDATE sendoff.outbox
-       SET quarantined_at = now(), quarantine_reason = 'undecodable', holds = false,
+       SET quarantined_at = now(), quarantine_reason = 'undecodable', holds_key = false,
            last_error = 'its id, source, topic or key was empty or too long, and has been changed to fit',
            id = CASE WHEN octet_length(id) BETWEEN 1 AND 255 THEN id ELSE left(id, 60) || '...' END,
            source = CASE WHEN octet_length(source) BETWEEN 1 AND 255 THEN source ELSE left(source, 60) || '...' END,
@@ -3431,7 +3431,7 @@ AS $function$
     DELETE FROM sendoff.item i WHERE i.tenant = '$sendoff.subscribers' AND i.key = ANY (p_keys)
 $function$;
 
-CREATE OR REPLACE FUNCTION sendoff.outbox_has_copies()
+CREATE OR REPLACE FUNCTION sendoff.outbox_has_unconverted_copies()
  RETURNS boolean
  LANGUAGE plpgsql
  STABLE SECURITY DEFINER
@@ -3813,20 +3813,6 @@ SELECT subscriber, state, attempts, error FROM (
 ) latest WHERE recency = 1
 ORDER BY CASE latest.state WHEN 'quarantined' THEN 0 WHEN 'retrying' THEN 1 WHEN 'running' THEN 2 WHEN 'waiting' THEN 3 WHEN 'delayed' THEN 4 WHEN 'discarded' THEN 5 WHEN 'skipped' THEN 6 WHEN 'superseded' THEN 7 WHEN 'handled' THEN 8 WHEN 'unknown' THEN 9 END, latest.subscriber
 $function$;
-
-CREATE OR REPLACE FUNCTION sendoff.outbox_refuse_old_relay()
- RETURNS trigger
- LANGUAGE plpgsql
- SECURITY DEFINER
- SET search_path TO 'pg_catalog', 'pg_temp'
-AS $function$
-BEGIN
-    IF EXISTS (SELECT FROM sendoff.item i JOIN sendoff.outbox_subscriber s ON i.key = convert_to(s.name, 'UTF8')
-                WHERE i.tenant = '$sendoff.subscribers') THEN
-        RAISE 'the outbox has subscribers, so relays need Sendoff 0.1.4 or later';
-    END IF;
-    RETURN NEW;
-END $function$;
 
 CREATE OR REPLACE FUNCTION sendoff.outbox_wake()
  RETURNS trigger

@@ -441,7 +441,7 @@ CREATE TABLE sendoff_outbox_worker (
     lease_us INTEGER NOT NULL,
     -- JSON: its running handlers, by subscriber.
     running  TEXT
-) WITHOUT ROWID;
+, version TEXT) WITHOUT ROWID;
 
 CREATE TABLE sendoff_parked (
     seq INTEGER PRIMARY KEY,
@@ -466,13 +466,6 @@ CREATE TABLE sendoff_relay (
     pid INTEGER,
     pid_started INTEGER
 , version TEXT, target TEXT, lease_us INTEGER);
-CREATE TRIGGER sendoff_outbox_refuse_old_relay BEFORE INSERT ON sendoff_relay
-WHEN NEW.version GLOB '0.1.[0-3]' AND instr(coalesce(NEW.target, ''), ' (worker:') = 0
-BEGIN
-    SELECT RAISE(ABORT, 'the outbox has subscribers, so relays need Sendoff 0.1.4 or later')
-      FROM sendoff_item i JOIN sendoff_outbox_subscriber s ON CAST(i.key AS TEXT) = s.name
-     WHERE i.tenant = '$sendoff.subscribers';
-END;
 
 CREATE TABLE sendoff_resent (seq INTEGER PRIMARY KEY);
 

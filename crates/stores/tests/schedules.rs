@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use sendoff_conformance::delivery::Subject;
 use sendoff_conformance::servers::mysql_execute;
 use sendoff_core::backend::Store;
+use sendoff_core::barrier::members::Removal;
 use sendoff_core::consumer::HandlerError;
 use sendoff_core::schedule::{Schedule, Tick};
 use sendoff_core::store::Which;
@@ -117,7 +118,7 @@ async fn replicas_share_ticks<S: Database>() {
     mark_applied(&subject, "report", Tick::SOURCE, &tick.id("report")).await;
     let refusal = async || run_now(&store, "report").await.unwrap_err().kind();
     assert_eq!(refusal().await, ErrorKind::Conflict, "an applied tick must not be replaced");
-    remove_subscriber(&store, "report").await.unwrap();
+    remove_subscriber(&store, "report", Removal::Fail).await.unwrap();
     assert_eq!(refusal().await, ErrorKind::NotFound);
 }
 

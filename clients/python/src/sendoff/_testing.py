@@ -13,7 +13,11 @@ _TABLES = [
     *("outbox_outcome", "outbox_activity", "outbox_abort", "outbox_result"),
     *("barrier_result", "barrier_evidence", "barrier_member", "barrier"),
 ]
-_MORE_TABLES = {"postgres": [], "mysql": ["blocker", "barrier_lock", "barrier_state"], "sqlite": ["barrier_group"]}
+_MORE_TABLES = {
+    "postgres": [],
+    "mysql": ["outbox_blocker", "barrier_lock", "barrier_state"],
+    "sqlite": ["barrier_group"],
+}
 
 
 async def sent(connection: Any, /, topic: str | None = None) -> list[Message]:

@@ -4,9 +4,9 @@ mod table;
 
 use std::sync::Arc;
 
-use sendoff::Result;
-use sendoff::backend::{Options, Setting, Store};
-use sendoff::server::Admin;
+use sendoff_core::Result;
+use sendoff_core::backend::{Options, Setting, Store};
+use sendoff_server::Admin;
 
 use crate::configuration::{Configuration, named_tokens, settings};
 use crate::layout::Table;

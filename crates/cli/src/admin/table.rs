@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use sendoff::store::{
+use sendoff_core::store::{
     Holder, MessageStatus, OutboxAdmin, Place, QuarantinedMessage, RepairResult, Schema, Stats,
     Which,
 };
-use sendoff::time::Timestamp;
-use sendoff::{Error, ExternalTable, Headers, Message, Result, TableId, TableQuery, TableRow};
+use sendoff_core::time::Timestamp;
+use sendoff_core::{Error, Headers, Message, Result};
+use sendoff_stores::{ExternalTable, TableId, TableQuery, TableRow};
 
 /// The rows are paged by offset, so a page reads every row before it.
 const ROWS_MAX: u32 = 250_000;

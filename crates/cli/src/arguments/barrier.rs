@@ -95,7 +95,7 @@ pub(crate) struct CreateArguments {
     pub(crate) on_deadline: Option<String>,
     /// A topic whose handlers acknowledge members; the deadline then waits for no other topic (repeatable)
     #[arg(long, value_name = "TOPIC", requires = "deadline")]
-    pub(crate) answered_by: Vec<sendoff::message::TopicPattern>,
+    pub(crate) answered_by: Vec<sendoff_core::message::TopicPattern>,
     /// JSON passed to the continuation
     #[arg(long, value_name = "JSON")]
     pub(crate) state: Option<String>,

@@ -1,8 +1,9 @@
 //! Derives flags from the settings' declarations.
 
 use clap::{Arg, ArgMatches, Command};
-use sendoff::backend::Setting;
-use sendoff::{store_drivers, target_drivers};
+use sendoff_brokers::target_drivers;
+use sendoff_core::backend::Setting;
+use sendoff_stores::store_drivers;
 
 use crate::configuration::{Origin, Value, settings};
 

@@ -1,8 +1,8 @@
 //! Shows what an action on messages would change, or has changed.
 
-use sendoff::server::operations::display::{handler_of, own_name};
-use sendoff::server::operations::messages::{self, Affected, Changed};
-use sendoff::store::{ActionOutcome, MessageAction};
+use sendoff_core::store::{ActionOutcome, MessageAction};
+use sendoff_server::operations::display::{handler_of, own_name};
+use sendoff_server::operations::messages::{self, Affected, Changed};
 
 use crate::columns;
 use crate::confirm::{SHOWN_MAX, ask};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sendoff::backend::SettingKind as Kind;
+use sendoff_core::backend::SettingKind as Kind;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -119,7 +119,7 @@ struct TargetShown {
 fn targets(configuration: &Configuration) -> Result<Vec<TargetShown>, Failure> {
     let shown = |target: &TargetEntry| {
         let own = configuration.of_target(target);
-        sendoff::Target::read(own.text(&settings::TO).unwrap_or_default())
+        sendoff_brokers::Target::read(own.text(&settings::TO).unwrap_or_default())
             .map_err(|error| error.subject(format!("{}, `{}`", target.origin, target.name)))?;
         let kind = |key: &str| settings::find(key).map_or(Kind::Text, |setting| setting.kind);
         let settings = target.values.iter();

@@ -2,7 +2,7 @@
 
 use std::io::IsTerminal;
 
-use sendoff::server::{Api, Monitor};
+use sendoff_server::{Api, Monitor};
 use serde_json::json;
 
 use crate::arguments::ConsoleArguments;

@@ -4,13 +4,14 @@
 
 use std::time::Duration;
 
-use sendoff::inbox::{ConsumerName, judge_inbox_retention};
-use sendoff::relay::TARGET_DEFAULT;
-use sendoff::server::operations::doctor::{examine, name_targets, stalled};
-use sendoff::server::operations::subscribers;
-use sendoff::store::doctor::Limits;
-use sendoff::store::{Doctor, Finding, Grade, Stall, StallCause};
-use sendoff::{Error, target_drivers};
+use sendoff_brokers::target_drivers;
+use sendoff_core::Error;
+use sendoff_core::inbox::{ConsumerName, judge_inbox_retention};
+use sendoff_core::relay::TARGET_DEFAULT;
+use sendoff_core::store::doctor::Limits;
+use sendoff_core::store::{Doctor, Finding, Grade, Stall, StallCause};
+use sendoff_server::operations::doctor::{examine, name_targets, stalled};
+use sendoff_server::operations::subscribers;
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use sendoff::{Error, ErrorKind};
+use sendoff_core::{Error, ErrorKind};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -1,11 +1,11 @@
 //! `sendoff inbox` and `sendoff quarantine --inbox`: the consumers' retention and quarantine.
 
-use sendoff::Error;
-use sendoff::inbox::{ConsumerName, DeliveryQuery, QuarantinedDelivery, WhichDelivery};
-use sendoff::server::operations::headers::masked_headers;
-use sendoff::server::operations::inbox;
-use sendoff::server::operations::quarantine::{Resolution, no_such_delivery, resolve_deliveries};
-use sendoff::store::Which;
+use sendoff_core::Error;
+use sendoff_core::inbox::{ConsumerName, DeliveryQuery, QuarantinedDelivery, WhichDelivery};
+use sendoff_core::store::Which;
+use sendoff_server::operations::headers::masked_headers;
+use sendoff_server::operations::inbox;
+use sendoff_server::operations::quarantine::{Resolution, no_such_delivery, resolve_deliveries};
 use serde_json::{Value, json};
 
 use super::quarantine_view::delivery_text;
@@ -85,7 +85,7 @@ pub(super) async fn beside(store: &Store, limit: u32) -> Result<(Vec<Value>, Str
 fn state_of(message: &QuarantinedDelivery) -> &'static str {
     match message.requeued_at {
         None => "quarantined",
-        Some(_) if message.reason == sendoff::inbox::HELD => "waiting",
+        Some(_) if message.reason == sendoff_core::inbox::HELD => "waiting",
         Some(_) => "requeued",
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use sendoff::{Error, ErrorKind};
+use sendoff_core::{Error, ErrorKind};
 
 use crate::arguments;
 use crate::exit::{CommandResult, Exit};

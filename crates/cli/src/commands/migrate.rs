@@ -1,6 +1,7 @@
 //! `sendoff migrate`: brings a store's schema up to this program's version.
 
-use sendoff::{Error, Layout, store_drivers};
+use sendoff_core::Error;
+use sendoff_stores::{Layout, store_drivers};
 use serde_json::json;
 
 use crate::arguments::MigrateArguments;

@@ -1,11 +1,11 @@
 //! `sendoff pause`, `resume` and `pauses`: stop and restart publishing for a topic, key or target.
 
-use sendoff::Error;
-use sendoff::message::TopicPattern;
-use sendoff::relay::TARGET_DEFAULT;
-use sendoff::server::operations::{pauses, subscribers};
-use sendoff::store::delivery::SubscriberStatus;
-use sendoff::store::{PauseScope, PauseStatus};
+use sendoff_core::Error;
+use sendoff_core::message::TopicPattern;
+use sendoff_core::relay::TARGET_DEFAULT;
+use sendoff_core::store::delivery::SubscriberStatus;
+use sendoff_core::store::{PauseScope, PauseStatus};
+use sendoff_server::operations::{pauses, subscribers};
 use serde_json::json;
 
 use crate::arguments::{PauseArguments, ResumeArguments};
@@ -131,7 +131,7 @@ async fn warn_if_unknown(configuration: &Configuration, store: &Store, scope: &P
         false => targets.iter().map(|target| target.name.as_str()).collect(),
     };
     // Not every store has subscribers, and not every role may read them.
-    let subscribers = sendoff::worker::subscribers(store).await.unwrap_or_default();
+    let subscribers = sendoff_core::worker::subscribers(store).await.unwrap_or_default();
     known.extend(subscribers.iter().map(|(name, _)| name));
     if !known.contains(&name.as_ref()) {
         tracing::warn!(

@@ -1,9 +1,10 @@
 //! `sendoff quarantine`: inspects messages that could not be published.
 
-use sendoff::server::operations::headers::masked_headers;
-use sendoff::server::operations::quarantine::not_quarantined;
-use sendoff::store::{Place, QuarantinedMessage};
-use sendoff::{Error, TableQuery};
+use sendoff_core::Error;
+use sendoff_core::store::{Place, QuarantinedMessage};
+use sendoff_server::operations::headers::masked_headers;
+use sendoff_server::operations::quarantine::not_quarantined;
+use sendoff_stores::TableQuery;
 use serde_json::{Value, json};
 
 use crate::arguments::{ListArguments, QuarantineCommand, ShowArguments};

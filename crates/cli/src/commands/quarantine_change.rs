@@ -2,11 +2,12 @@
 
 use std::io::IsTerminal;
 
-use sendoff::inbox::DeliveryQuery;
-use sendoff::server::operations::messages::{Changed, Selection, log_deleted};
-use sendoff::server::operations::quarantine::{Resolution, resolve, resolve_listed, which};
-use sendoff::store::{MessageAction, RepairResult, Which};
-use sendoff::{Error, ErrorKind, TableId, TableQuery};
+use sendoff_core::inbox::DeliveryQuery;
+use sendoff_core::store::{MessageAction, RepairResult, Which};
+use sendoff_core::{Error, ErrorKind};
+use sendoff_server::operations::messages::{Changed, Selection, log_deleted};
+use sendoff_server::operations::quarantine::{Resolution, resolve, resolve_listed, which};
+use sendoff_stores::{TableId, TableQuery};
 use serde_json::json;
 
 use super::quarantine_target::{Quarantine, not_for_tables, row_not_quarantined};
@@ -162,7 +163,7 @@ async fn deliveries(store: &Store, arguments: &ResolveArguments) -> Result<Vec<L
         page.retain(|one| {
             matches(&arguments.source, &one.source) && matches(&arguments.reason, &one.reason)
         });
-        page.retain(|one| arguments.id.is_some() || one.reason != sendoff::inbox::HELD);
+        page.retain(|one| arguments.id.is_some() || one.reason != sendoff_core::inbox::HELD);
         names.extend(page.into_iter().map(|one| Listed {
             name: [one.source, one.id, one.topic].map(Some),
             is_requeued: one.requeued_at.is_some(),

@@ -1,7 +1,7 @@
 //! Which quarantine a command acts on, and the errors specific to an external table's.
 
-use sendoff::Error;
-use sendoff::server::operations::quarantine::not_quarantined;
+use sendoff_core::Error;
+use sendoff_server::operations::quarantine::not_quarantined;
 
 use crate::layout::Table;
 use crate::output::shown;

@@ -1,9 +1,9 @@
 //! Formats a quarantined message as text, for both the relay's and the consumers' quarantine.
 
-use sendoff::inbox::QuarantinedDelivery;
-use sendoff::message::Headers;
-use sendoff::server::operations::headers::masked_headers;
-use sendoff::time::Timestamp;
+use sendoff_core::inbox::QuarantinedDelivery;
+use sendoff_core::message::Headers;
+use sendoff_core::time::Timestamp;
+use sendoff_server::operations::headers::masked_headers;
 
 use crate::output::{cell, counted, shown};
 use crate::store::quoted;
@@ -60,7 +60,7 @@ impl QuarantineView<'_> {
 
 /// A message that a consumer has quarantined.
 pub(super) fn delivery_text(message: &QuarantinedDelivery) -> String {
-    let requeued_at = message.requeued_at.filter(|_| message.reason != sendoff::inbox::HELD);
+    let requeued_at = message.requeued_at.filter(|_| message.reason != sendoff_core::inbox::HELD);
     let requeued = requeued_at.map(|at| format!("{at}; its consumer handles it next"));
     let view = QuarantineView {
         id: &message.id,

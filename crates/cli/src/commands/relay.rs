@@ -11,10 +11,10 @@ use std::io::IsTerminal;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use sendoff::Error;
-use sendoff::external::HiddenRows;
-use sendoff::relay::{Once, OnceEnd, RelayCounters};
-use sendoff::server::Monitor;
+use sendoff_core::Error;
+use sendoff_core::relay::{Once, OnceEnd, RelayCounters};
+use sendoff_server::Monitor;
+use sendoff_stores::HiddenRows;
 use serde_json::json;
 use tokio::time::Instant;
 

@@ -1,8 +1,8 @@
 //! `sendoff resend`: copies retained messages back into the outbox.
 
-use sendoff::Error;
-use sendoff::server::operations::resend::{Selection, not_retained, step, wanted};
-use sendoff::store::{Resend, Resending};
+use sendoff_core::Error;
+use sendoff_core::store::{Resend, Resending};
+use sendoff_server::operations::resend::{Selection, not_retained, step, wanted};
 use serde_json::json;
 
 use crate::arguments::ResendArguments;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use sendoff::Error;
-use sendoff::store::{RetainedQuery, Retention};
+use sendoff_core::Error;
+use sendoff_core::store::{RetainedQuery, Retention};
 use serde_json::json;
 
 use crate::arguments::RetentionArguments;

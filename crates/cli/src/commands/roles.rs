@@ -1,7 +1,7 @@
 //! `sendoff roles`: least-privilege database roles.
 
-use sendoff::Error;
-use sendoff::postgres::{BarrierCommands, PostgresOptions, PostgresStore, Role, Roles};
+use sendoff_core::Error;
+use sendoff_stores::postgres::{BarrierCommands, PostgresOptions, PostgresStore, Role, Roles};
 use serde_json::json;
 
 use crate::arguments::RolesArguments;
@@ -42,7 +42,7 @@ pub(crate) async fn run(
 ///
 /// # Errors
 /// If a name is invalid.
-fn roles(arguments: &RolesArguments) -> sendoff::Result<Roles> {
+fn roles(arguments: &RolesArguments) -> sendoff_core::Result<Roles> {
     let named = [
         (Role::Writer, &arguments.writer),
         (Role::Emitter, &arguments.emitter),

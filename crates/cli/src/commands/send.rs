@@ -5,7 +5,7 @@ mod due;
 mod line_reader;
 mod lines;
 
-use sendoff::{Error, Headers, Message, Outbox, Result};
+use sendoff_core::{Error, Headers, Message, Outbox, Result};
 use serde_json::json;
 
 use crate::arguments::SendArguments;
@@ -22,7 +22,7 @@ struct Envelope {
     key: Option<String>,
     id: Option<String>,
     headers: Headers,
-    due_at: Option<sendoff::time::Timestamp>,
+    due_at: Option<sendoff_core::time::Timestamp>,
     body_bytes_max: usize,
 }
 

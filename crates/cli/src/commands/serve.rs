@@ -1,7 +1,7 @@
 //! `sendoff serve`: the barriers, admin API and console of one store.
 
-use sendoff::Error;
-use sendoff::server::{Api, Monitor, Signer};
+use sendoff_core::Error;
+use sendoff_server::{Api, Monitor, Signer};
 use serde_json::json;
 
 use crate::admin;

@@ -1,13 +1,14 @@
 //! `sendoff messages show ID`: a message's state, what it is waiting for, and what to do about it.
 
-use sendoff::server::operations::display::{handler_of, own_name};
-use sendoff::server::operations::health::WORKER;
-use sendoff::server::operations::inbox::InboxMessage;
-use sendoff::server::operations::messages::{self, Conditions, Message, Outcome};
-use sendoff::store::{
+use sendoff_core::store::{
     ListedMessage, MessageStatus, Place, QuarantineReason, RetainedMessage, StallCause,
 };
-use sendoff::{Error, ErrorKind, Headers, TableId, TableQuery, TableRow};
+use sendoff_core::{Error, ErrorKind, Headers};
+use sendoff_server::operations::display::{handler_of, own_name};
+use sendoff_server::operations::health::WORKER;
+use sendoff_server::operations::inbox::InboxMessage;
+use sendoff_server::operations::messages::{self, Conditions, Message, Outcome};
+use sendoff_stores::{TableId, TableQuery, TableRow};
 use serde_json::{Value, json};
 
 use super::doctor;

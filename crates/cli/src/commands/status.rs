@@ -4,14 +4,15 @@ mod text;
 
 use std::time::Duration;
 
-use sendoff::relay::StallDetector;
-use sendoff::server::operations::doctor::name_targets;
-use sendoff::server::operations::health::{Conditions, Health};
-use sendoff::server::operations::sample::{self, Sample};
-use sendoff::server::operations::subscribers;
-use sendoff::store::doctor::COUNT_MAX;
-use sendoff::store::{Holder, PauseStatus, SlotStatus, Stall, StallCause, Stats};
-use sendoff::{ErrorKind, Result, TableQuery};
+use sendoff_core::relay::StallDetector;
+use sendoff_core::store::doctor::COUNT_MAX;
+use sendoff_core::store::{Holder, PauseStatus, SlotStatus, Stall, StallCause, Stats};
+use sendoff_core::{ErrorKind, Result};
+use sendoff_server::operations::doctor::name_targets;
+use sendoff_server::operations::health::{Conditions, Health};
+use sendoff_server::operations::sample::{self, Sample};
+use sendoff_server::operations::subscribers;
+use sendoff_stores::TableQuery;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -70,7 +71,7 @@ pub(crate) async fn run(
         .watch
         .as_deref()
         .map(|text| {
-            parse_duration(text).map_err(|why| sendoff::Error::invalid("reading --watch", why))
+            parse_duration(text).map_err(|why| sendoff_core::Error::invalid("reading --watch", why))
         })
         .transpose()?;
     let store = match configuration.layout()? {

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use sendoff::barrier::members::Removal;
-use sendoff::message::SUBSCRIBER_PREFIX;
-use sendoff::server::operations::display::duration_text;
-use sendoff::server::operations::doctor::has_live_target;
-use sendoff::server::operations::health::no_target_advice;
-use sendoff::server::operations::subscribers::{self, Subscriber};
-use sendoff::store::delivery::{SubscriberStatus, Subscribers};
-use sendoff::{Error, worker};
+use sendoff_core::barrier::members::Removal;
+use sendoff_core::message::SUBSCRIBER_PREFIX;
+use sendoff_core::store::delivery::{SubscriberStatus, Subscribers};
+use sendoff_core::{Error, worker};
+use sendoff_server::operations::display::duration_text;
+use sendoff_server::operations::doctor::has_live_target;
+use sendoff_server::operations::health::no_target_advice;
+use sendoff_server::operations::subscribers::{self, Subscriber};
 use serde_json::json;
 
 use super::retention::in_words;
@@ -264,7 +264,7 @@ async fn retention(store: &Store, keep: Option<&str>, format: Format) -> Command
 
 async fn remove(store: &Store, name: &str, excuses: bool, format: Format) -> CommandResult {
     let removal = if excuses { Removal::Excuse } else { Removal::Fail };
-    let (existed, members) = worker::remove_subscriber_with(store, name, removal).await?;
+    let (existed, members) = worker::remove_subscriber(store, name, removal).await?;
     if !existed && members.excused == 0 {
         return Err(Subscribers::not_found("removing a subscriber").into());
     }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sendoff::Error;
-use sendoff::message::TopicPattern;
-use sendoff::store::{MessageStatus, Place};
+use sendoff_core::Error;
+use sendoff_core::message::TopicPattern;
+use sendoff_core::store::{MessageStatus, Place};
 use serde::Serialize;
 
 use crate::arguments::TailArguments;
@@ -70,7 +70,7 @@ pub(crate) async fn run(
 }
 
 fn is_transient(error: &Error) -> bool {
-    error.retry() != sendoff::error::Retry::Never
+    error.retry() != sendoff_core::error::Retry::Never
 }
 
 struct Tail<'a> {

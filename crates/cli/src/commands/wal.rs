@@ -1,8 +1,8 @@
 //! `sendoff wal`: sets up, checks, parks and drops a replication slot.
 
-use sendoff::postgres::{WalDrop, WalInit};
-use sendoff::store::doctor::Limits;
-use sendoff::store::{Doctor, Grade, OutboxStore};
+use sendoff_core::store::doctor::Limits;
+use sendoff_core::store::{Doctor, Grade, OutboxStore};
+use sendoff_stores::postgres::{WalDrop, WalInit};
 use serde_json::json;
 
 use super::doctor;

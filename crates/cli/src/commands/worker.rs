@@ -5,10 +5,10 @@ use std::os::unix::process::parent_id;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use sendoff::relay::{Hold, RelaySettings, Routes};
-use sendoff::server::Monitor;
-use sendoff::server::operations::health::WORKER;
-use sendoff::{Error, Worker};
+use sendoff_core::relay::{Hold, RelaySettings, Routes};
+use sendoff_core::{Error, Worker};
+use sendoff_server::Monitor;
+use sendoff_server::operations::health::WORKER;
 use tokio::time::sleep;
 
 use crate::arguments::WorkerArguments;

@@ -1,7 +1,7 @@
 //! Reads settings from `SENDOFF_*` environment variables.
 
-use sendoff::text::BYTE_ORDER_MARK;
-use sendoff::{Error, Result};
+use sendoff_core::text::BYTE_ORDER_MARK;
+use sendoff_core::{Error, Result};
 
 use super::{Origin, Value, settings};
 

@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use sendoff::{Error, ErrorKind, Result, store_drivers, target_drivers};
+use sendoff_brokers::target_drivers;
+use sendoff_core::{Error, ErrorKind, Result};
+use sendoff_stores::store_drivers;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -30,7 +32,7 @@ pub(super) struct Contents {
 /// error names the file and line.
 pub(super) fn read(path: &Path, named: bool) -> Result<Option<Contents>> {
     let subject = path.display().to_string();
-    let text = match sendoff::text::read_file(path) {
+    let text = match sendoff_core::text::read_file(path) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound && !named => return Ok(None),
         Err(error) => {
@@ -98,7 +100,7 @@ pub(crate) fn toml_error(
 /// If one of their tables has an unknown key.
 #[cfg(feature = "script")]
 pub(crate) fn take_settings(
-    known: &[sendoff::backend::Setting],
+    known: &[sendoff_core::backend::Setting],
     path: &Path,
     text: &str,
     root: &mut DeTable<'_>,

@@ -1,8 +1,9 @@
 //! Builds an external table's layout from `[layout]` and `--layout`.
 
-use sendoff::backend::Setting;
-use sendoff::debezium::{self, EventRouter};
-use sendoff::{Layout, Mapping, Result, Rules, Sharing, StatusWords};
+use sendoff_core::Result;
+use sendoff_core::backend::Setting;
+use sendoff_formats::debezium::{self, EventRouter};
+use sendoff_stores::{Layout, Mapping, Rules, Sharing, StatusWords};
 
 use super::settings::COLUMNS;
 use super::{Configuration, Value, settings, wrong};
@@ -214,7 +215,7 @@ mod tests {
     use super::super::tests::empty;
     use super::super::{Configuration, Origin, Value};
     use super::COLUMNS;
-    use sendoff::{Layout, Sharing};
+    use sendoff_stores::{Layout, Sharing};
 
     fn of(pairs: &[(&'static str, &str)]) -> Configuration {
         let mut configuration = empty();

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use sendoff::Result;
-use sendoff::relay::{Backoff, Override, PolicyChange, RelaySettings};
+use sendoff_core::Result;
+use sendoff_core::relay::{Backoff, Override, PolicyChange, RelaySettings};
 
 use super::parse_duration;
 use super::{Configuration, Origin, TargetEntry, Value, settings, wrong};
@@ -74,7 +74,7 @@ impl Configuration {
 }
 
 fn override_of(item: &Item, backoff: &Backoff) -> Result<Override> {
-    let text = |error: sendoff::Error| error.to_string();
+    let text = |error: sendoff_core::Error| error.to_string();
     let topics =
         parsed(&item.values, "relay.override.topics", |topics| topics.parse().map_err(text))?;
     let Some(topics) = topics else {
@@ -97,7 +97,7 @@ fn change_of(values: &[Value], prefix: &str, backoff: &Backoff) -> Result<Policy
         "never" => Ok(None),
         text => text.parse().map(Some).map_err(|_| format!("`{text}` is not a number in range")),
     };
-    let hold = |text: &str| text.parse().map_err(|error: sendoff::Error| error.to_string());
+    let hold = |text: &str| text.parse().map_err(|error: sendoff_core::Error| error.to_string());
     Ok(PolicyChange {
         hold: parsed(values, &key("hold"), hold)?,
         backoff: first.or(max).map(|_: Duration| Backoff {

@@ -18,9 +18,9 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use sendoff::backend::{Options, Setting};
-use sendoff::relay::{AlertSettings, Backoff, RelaySettings};
-use sendoff::{Error, Limits, Result};
+use sendoff_core::backend::{Options, Setting};
+use sendoff_core::relay::{AlertSettings, Backoff, RelaySettings};
+use sendoff_core::{Error, Limits, Result};
 
 use crate::sqlite_file::StoreUrls;
 
@@ -28,8 +28,8 @@ use crate::sqlite_file::StoreUrls;
 pub(crate) use file::{take_settings, toml_error};
 pub(crate) use list::Item;
 pub(crate) use routes::{RouteTable, TargetEntry};
-pub(crate) use sendoff::backend::parse_duration;
-pub(crate) use sendoff::server::operations::display::duration_text;
+pub(crate) use sendoff_core::backend::parse_duration;
+pub(crate) use sendoff_server::operations::display::duration_text;
 use settings::LISTS;
 pub(crate) use value::{named_tokens, secrets};
 

@@ -1,6 +1,6 @@
 //! Replaces a configuration's layout, so that `sendoff import table` can try one.
 
-use sendoff::{Error, Result};
+use sendoff_core::{Error, Result};
 
 use super::{Configuration, Origin, Value, settings};
 

@@ -5,9 +5,10 @@
 
 use std::path::Path;
 
-use sendoff::backend::Setting;
-use sendoff::message::TopicPattern;
-use sendoff::{Error, Result, target_drivers};
+use sendoff_brokers::target_drivers;
+use sendoff_core::backend::Setting;
+use sendoff_core::message::TopicPattern;
+use sendoff_core::{Error, Result};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 

@@ -1,8 +1,9 @@
 //! Reads the settings of row-lock mode, and rejects those that do not apply to it.
 
-use sendoff::backend::{Options, Setting};
-use sendoff::relay::{Hold, RowLockSettings};
-use sendoff::{Error, Layout, Result};
+use sendoff_core::backend::{Options, Setting};
+use sendoff_core::relay::{Hold, RowLockSettings};
+use sendoff_core::{Error, Result};
+use sendoff_stores::Layout;
 
 use super::layout::NO_LAYOUT;
 use super::routes::POLICY;
@@ -116,7 +117,7 @@ impl Configuration {
 mod tests {
     use super::super::tests::empty;
     use super::super::{Origin, TargetEntry, Value};
-    use sendoff::relay::{AlertSettings, RowLockSettings};
+    use sendoff_core::relay::{AlertSettings, RowLockSettings};
 
     #[test]
     fn the_tables_defaults_are_the_libraries_defaults() {

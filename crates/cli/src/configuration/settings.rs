@@ -2,9 +2,10 @@
 
 use std::sync::LazyLock;
 
-use sendoff::backend::{Setting, SettingKind as Kind};
-use sendoff::debezium::SETTINGS as DEBEZIUM;
-use sendoff::{store_drivers, target_drivers};
+use sendoff_brokers::target_drivers;
+use sendoff_core::backend::{Setting, SettingKind as Kind};
+use sendoff_formats::debezium::SETTINGS as DEBEZIUM;
+use sendoff_stores::store_drivers;
 
 use super::value::{check_named_tokens, check_secrets};
 

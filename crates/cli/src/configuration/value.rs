@@ -24,7 +24,7 @@ pub(super) fn check_named_tokens(text: &str) -> Parsed<()> {
 
 /// Reads comma-separated secrets. Errors never quote them.
 pub(crate) fn secrets(text: &str, length_min: usize) -> Parsed<Vec<String>> {
-    let text = text.trim_start_matches(sendoff::text::BYTE_ORDER_MARK);
+    let text = text.trim_start_matches(sendoff_core::text::BYTE_ORDER_MARK);
     let secrets: Vec<String> = text.split(',').map(|secret| secret.trim().to_owned()).collect();
     for (index, secret) in secrets.iter().enumerate() {
         if secret.len() < length_min {

@@ -1,11 +1,11 @@
 //! SQLite errors of the shop and the script scenario.
 
-use sendoff::Error;
-use sendoff::barrier::Failed;
+use sendoff_core::Error;
+use sendoff_core::barrier::Failed;
 
 /// Wraps a driver error, classifying its kind.
 pub(super) fn failed(operation: &'static str, error: rusqlite::Error) -> Error {
-    let kind = sendoff::sqlite::kind_of(&error);
+    let kind = sendoff_stores::sqlite::kind_of(&error);
     Error::new(kind, operation).caused_by(error)
 }
 

@@ -2,7 +2,7 @@
 
 use std::{fmt, io};
 
-use sendoff::text::{escape, escape_json};
+use sendoff_core::text::{escape, escape_json};
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 

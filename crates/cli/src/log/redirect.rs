@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::OnceLock;
 
-use sendoff::text::escape;
+use sendoff_core::text::escape;
 use serde::Serialize;
 use serde_json::Value;
 use tracing::field::{Field, Visit};

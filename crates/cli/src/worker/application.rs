@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use sendoff::inbox::ConsumerName;
-use sendoff::worker::{Delivery, Handler, Outcome, Subscriber};
-use sendoff::{Error, PublishError, Result};
+use sendoff_core::inbox::ConsumerName;
+use sendoff_core::worker::{Delivery, Handler, Outcome, Subscriber};
+use sendoff_core::{Error, PublishError, Result};
 use tokio::sync::{Semaphore, watch};
 
 use super::input::{self, Incoming};

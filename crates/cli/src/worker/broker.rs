@@ -3,10 +3,11 @@
 use std::fmt;
 use std::sync::Arc;
 
-use sendoff::backend::Options;
-use sendoff::consumer::Subscription;
-use sendoff::inbox::ConsumerName;
-use sendoff::{Result, target_drivers};
+use sendoff_brokers::target_drivers;
+use sendoff_core::Result;
+use sendoff_core::backend::Options;
+use sendoff_core::consumer::Subscription;
+use sendoff_core::inbox::ConsumerName;
 use serde::Deserialize;
 
 use crate::target::subscriber;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sendoff::backend::Store;
-use sendoff::worker::{has_work, run_tick};
-use sendoff::{Error, Result};
+use sendoff_core::backend::Store;
+use sendoff_core::worker::{has_work, run_tick};
+use sendoff_core::{Error, Result};
 
 use super::Application;
 use super::protocol::{self, Content, Outgoing};

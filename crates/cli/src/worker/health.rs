@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sendoff::relay::Readiness;
+use sendoff_core::relay::Readiness;
 
 use super::Application;
 use super::protocol::Outgoing;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvError, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use sendoff::Wake;
-use sendoff::store::OutboxStore;
+use sendoff_core::Wake;
+use sendoff_core::store::OutboxStore;
 
 /// How long a hint causes wake-ups. After that, the relay's own polls are as frequent.
 const WAKE_FOR: Duration = Duration::from_millis(200);

@@ -1,6 +1,6 @@
 //! Reads and parses the application's lines.
 
-use sendoff::{Error, Result};
+use sendoff_core::{Error, Result};
 use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;

@@ -6,8 +6,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use sendoff::Result;
-use sendoff::server::{Admin, Monitor};
+use sendoff_core::Result;
+use sendoff_server::{Admin, Monitor};
 use tokio::time::sleep;
 
 use crate::admin;

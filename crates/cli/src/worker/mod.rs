@@ -1,4 +1,4 @@
-//! The pipes of `sendoff worker`, through which a [`sendoff::Worker`] calls handlers in the parent process.
+//! The pipes of `sendoff worker`, through which a [`sendoff_core::Worker`] calls handlers in the parent process.
 
 mod application;
 mod broker;

@@ -6,7 +6,7 @@ use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
-use sendoff::{Error, ErrorKind, Result};
+use sendoff_core::{Error, ErrorKind, Result};
 
 use super::Application;
 use super::protocol::Outgoing;
@@ -83,7 +83,7 @@ fn unanswered() -> Error {
         .advice("check that the pool can connect, and has a free connection")
 }
 
-/// The result of a [`sendoff::store::delivery::LocationQuery`].
+/// The result of a [`sendoff_core::store::delivery::LocationQuery`].
 enum Location<'a> {
     Server { instance: &'a str, address: &'a str, database: &'a str },
     File(&'a Path),

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use sendoff::barrier::Json;
-use sendoff::publisher::PublishClass;
-use sendoff::worker::{self, Delivery, GiveUp, Limit, Subscriber};
-use sendoff::{Error, Message, PublishError};
+use sendoff_core::barrier::Json;
+use sendoff_core::publisher::PublishClass;
+use sendoff_core::worker::{self, Delivery, GiveUp, Limit, Subscriber};
+use sendoff_core::{Error, Message, PublishError};
 use serde::{Deserialize, Serialize};
 
 use super::broker::BrokerUrl;
@@ -341,7 +341,7 @@ pub(super) fn write(line: &[u8]) -> std::io::Result<()> {
 
 /// Tells the application why the relay ends, so that it can raise that as its own error.
 pub(crate) fn report_to_parent(error: &Error) {
-    let error = sendoff::text::escape(&error.to_string()).to_string();
+    let error = sendoff_core::text::escape(&error.to_string()).to_string();
     // There is no one to tell if the application is gone.
     let _ = write(&Outgoing::Error { error }.line());
 }

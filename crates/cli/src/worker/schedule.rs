@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use sendoff::schedule::{Schedule, Tick};
-use sendoff::time::Timestamp;
-use sendoff::{Error, Result};
+use sendoff_core::schedule::{Schedule, Tick};
+use sendoff_core::time::Timestamp;
+use sendoff_core::{Error, Result};
 use serde::Deserialize;
 
 const OPERATION: &str = "checking a schedule";

@@ -1,6 +1,6 @@
 //! Shortens a handler's stack trace to the size that is stored, without losing the application's frames.
 
-use sendoff::PublishError;
+use sendoff_core::PublishError;
 
 const BYTES_MAX: usize = PublishError::RESPONSE_BYTES_MAX;
 /// Stands for frames that were left out.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use sendoff::ErrorKind;
-use sendoff::backend::{LoginSource, resolve_url};
+use sendoff_core::ErrorKind;
+use sendoff_stores::{LoginSource, resolve_url};
 
 use super::Application;
 use super::protocol::Outgoing;

@@ -1,11 +1,11 @@
 //! Runs the internal tasks that are due and nothing else, for an application's tests.
 
-use sendoff::lane::{LANES_DEFAULT, Lane};
-use sendoff::publisher::PublishClass;
-use sendoff::store::{
+use sendoff_core::lane::{LANES_DEFAULT, Lane};
+use sendoff_core::publisher::PublishClass;
+use sendoff_core::store::{
     Content, FetchRequest, LaneCursor, OutboxStore, Outcome, PublishResult, RelayId,
 };
-use sendoff::{Error, Result};
+use sendoff_core::{Error, Result};
 
 const ROWS_MAX: usize = 100_000;
 

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use rustix::process::Signal;
-use sendoff::backend::{Driver, Options, Store};
-use sendoff::memory::MemoryStore;
-use sendoff::{ErrorKind, StoreDriver, store_drivers, target_drivers};
+use sendoff_brokers::target_drivers;
 use sendoff_conformance::servers::{fresh_database, pooled};
+use sendoff_core::ErrorKind;
+use sendoff_core::backend::{Driver, Options, Store};
+use sendoff_core::memory::MemoryStore;
+use sendoff_stores::{StoreDriver, store_drivers};
 
 use crate::program::folder::{Folder, Process, until};
 
@@ -20,13 +22,13 @@ impl Driver for OutboxOnly {
         "memory:"
     }
 
-    fn open(&self, _: &str, _: &Options) -> sendoff::Result<Store> {
+    fn open(&self, _: &str, _: &Options) -> sendoff_core::Result<Store> {
         Ok(Store::new(Arc::new(MemoryStore::default())))
     }
 }
 
 impl StoreDriver for OutboxOnly {
-    fn check(&self, _: &str) -> sendoff::Result<()> {
+    fn check(&self, _: &str) -> sendoff_core::Result<()> {
         Ok(())
     }
 }

@@ -1,8 +1,9 @@
 //! `sendoff barrier consume`: refusals, bad input and crashes, on NATS.
 
 use rustix::process::Signal;
-use sendoff::{Message, Target};
+use sendoff_brokers::Target;
 use sendoff_conformance::servers::Nats;
+use sendoff_core::Message;
 use serde_json::{Value, json};
 
 use super::folder::{Folder, Process, until};

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use sendoff::consumer::ConsumerSettings;
-use sendoff::inbox::ConsumerName;
-use sendoff::nats::{NatsSubscription, SubscriptionOptions};
-use sendoff::postgres::{PostgresOptions, PostgresStore};
+use sendoff_brokers::nats::{NatsSubscription, SubscriptionOptions};
 use sendoff_conformance::cases::scaled;
 use sendoff_conformance::servers::{Nats, Outage, Postgres, Standby};
+use sendoff_core::consumer::ConsumerSettings;
+use sendoff_core::inbox::ConsumerName;
+use sendoff_stores::postgres::{PostgresOptions, PostgresStore};
 use tokio::runtime::Runtime;
 
 use crate::program::folder::{Folder, until};
@@ -28,7 +28,7 @@ fn consumer(url: &str, stream: &str) -> Runtime {
         });
         let from = NatsSubscription::new(&stream, &name, SubscriptionOptions::default()).unwrap();
         let settings = ConsumerSettings::default();
-        let consumer = sendoff::Consumer::new(&name, Arc::new(from), store, steps, settings);
+        let consumer = sendoff_core::Consumer::new(&name, Arc::new(from), store, steps, settings);
         consumer.unwrap().run(std::future::pending()).await.unwrap();
     });
     runtime

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use aws_sdk_s3::types::{Event, NotificationConfiguration, QueueConfiguration};
 use aws_sdk_sqs::types::{MessageAttributeValue, QueueAttributeName};
 use rustix::process::{Pid, Signal, kill_process};
-use sendoff::amazon::{Amazon, AmazonOptions, Credentials};
+use sendoff_amazon::{Amazon, AmazonOptions, Credentials};
 use sendoff_conformance::servers::{Calls, Moto, MotoConfig, free_port};
 use tempfile::TempDir;
 

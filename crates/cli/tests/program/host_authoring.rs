@@ -222,5 +222,5 @@ fn a_traceback_reaches_the_log_and_the_outbox_but_not_the_caller() {
 #[test]
 fn host_types_needs_no_configuration() {
     let output = Folder::new().run(&["host", "types"]).ok();
-    assert_eq!(output.out, sendoff::script::DEFINITIONS);
+    assert_eq!(output.out, sendoff_script::DEFINITIONS);
 }

@@ -12,7 +12,7 @@ use aws_sdk_s3::types::{
     QueueConfiguration, S3KeyFilter,
 };
 use aws_sdk_sqs::types::QueueAttributeName;
-use sendoff::amazon::{Amazon, AmazonOptions, Credentials};
+use sendoff_amazon::{Amazon, AmazonOptions, Credentials};
 use sendoff_conformance::servers::{Calls, Moto, MotoConfig};
 use serde_json::{Value, json};
 use tempfile::TempDir;

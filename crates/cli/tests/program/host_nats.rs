@@ -4,8 +4,9 @@ use std::fs;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use sendoff::{Message, Target};
+use sendoff_brokers::Target;
 use sendoff_conformance::servers::{Authority, Nats, NatsConfig};
+use sendoff_core::Message;
 
 /// Runs a host until its log contains `expected`.
 fn host_logs(url: &str, settings: &str, variables: &[(&str, &str)], expected: &str) {

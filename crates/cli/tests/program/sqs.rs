@@ -1,6 +1,6 @@
 //! The relay with an SQS queue as its target.
 
-use sendoff::amazon::{Amazon, AmazonOptions, Credentials};
+use sendoff_amazon::{Amazon, AmazonOptions, Credentials};
 use sendoff_conformance::servers;
 
 use crate::program::folder::Folder;

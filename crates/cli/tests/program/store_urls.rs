@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use sendoff::backend::{resolve_url, store_drivers};
+use sendoff_stores::{resolve_url, store_drivers};
 use serde_json::Value;
 
 use crate::program::folder::Folder;
@@ -32,7 +32,7 @@ fn jdbc_tls_parameters_combine_as_in_their_driver() {
     for case in vectors("jdbc_tls") {
         let [driver, query, expected] =
             ["driver", "query", "mode"].map(|key| case[key].as_str().unwrap());
-        let url = sendoff::translate_url(&format!("jdbc:{driver}://db/shop?{query}"));
+        let url = sendoff_stores::translate_url(&format!("jdbc:{driver}://db/shop?{query}"));
 
         let mode = match url.rsplit_once("sslmode=").map_or("prefer", |(_, mode)| mode) {
             "disabled" => "disable",

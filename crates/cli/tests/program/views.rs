@@ -5,8 +5,8 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
-use sendoff::time::Clock;
 use sendoff_conformance::cases::scaled;
+use sendoff_core::time::Clock;
 use serde_json::{Value, json};
 
 use crate::program::folder::{Folder, Process, until};

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::{ChildStdin, Command};
 use std::time::Duration;
 
-use sendoff::backend::Options;
+use sendoff_core::backend::Options;
 use serde_json::{Value, json};
 
 use crate::program::folder::{Folder, Process, until};
@@ -304,7 +304,7 @@ fn items_are_replaced_deleted_and_expired_within_their_tenant() {
             url = format!("sqlite:{}", folder.path(file).display());
         }
         runtime.block_on(async {
-            let store = sendoff::store_drivers().open(&url, &Options::default()).unwrap();
+            let store = sendoff_stores::store_drivers().open(&url, &Options::default()).unwrap();
             let items = store.items().unwrap();
             let (brief, long) = (Some(Duration::from_millis(1)), Some(Duration::from_secs(600)));
             for (tenant, key, value, ttl) in [

@@ -136,7 +136,7 @@ fn an_aborted_message_is_not_to_be_retried() {
     let mut connection = rusqlite::Connection::open(folder.path("shop.db")).unwrap();
     let transaction = connection.transaction().unwrap();
     for id in ["a1", "b1"] {
-        assert!(sendoff::Outbox::new("shop").abort_blocking(&transaction, id).unwrap());
+        assert!(sendoff_core::Outbox::new("shop").abort_blocking(&transaction, id).unwrap());
     }
     transaction.commit().unwrap();
 

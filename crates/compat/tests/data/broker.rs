@@ -5,14 +5,14 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sendoff::Worker;
-use sendoff::backend::{Options, Store};
-use sendoff::inbox::{ConsumerName, DeliveryQuery, WhichDelivery};
-use sendoff::redis::RedisSubscription;
-use sendoff::store::delivery::SubscriberStatus;
-use sendoff::store::{SchemaState, Which};
-use sendoff::worker::{Delivery, HandlingState, Subscriber, message_status};
+use sendoff_brokers::redis::RedisSubscription;
 use sendoff_conformance::servers::{Redis, fresh_database, fresh_mysql_database};
+use sendoff_core::Worker;
+use sendoff_core::backend::{Options, Store};
+use sendoff_core::inbox::{ConsumerName, DeliveryQuery, WhichDelivery};
+use sendoff_core::store::delivery::SubscriberStatus;
+use sendoff_core::store::{SchemaState, Which};
+use sendoff_core::worker::{Delivery, HandlingState, Subscriber, message_status};
 use tokio::sync::watch;
 
 use super::worker::attempts;
@@ -54,7 +54,7 @@ async fn a_brokers_deliveries_and_receipts_continue_on_mysql() {
 }
 
 async fn check(url: &str, release: &str) {
-    let store = sendoff::store_drivers().open(url, &Options::default()).unwrap();
+    let store = sendoff_stores::store_drivers().open(url, &Options::default()).unwrap();
     assert_eq!(store.admin().migrate().await.unwrap().state, SchemaState::Current);
 
     registration_and_outcomes(&store).await;

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use sendoff::backend::Options;
-use sendoff::store::SchemaState;
 use sendoff_conformance::servers::{fresh_database, fresh_mysql_database, mysql_execute};
+use sendoff_core::backend::Options;
+use sendoff_core::store::SchemaState;
 use tokio_postgres::SimpleQueryMessage;
 
 use super::restore;
@@ -27,7 +27,7 @@ struct Database<F> {
 
 impl<F: AsyncFn(&str) -> Option<usize>> Database<F> {
     async fn migrate(&self) {
-        let store = sendoff::store_drivers().open(&self.url, &Options::default()).unwrap();
+        let store = sendoff_stores::store_drivers().open(&self.url, &Options::default()).unwrap();
         assert_eq!(store.admin().migrate().await.unwrap().state, SchemaState::Current);
     }
 

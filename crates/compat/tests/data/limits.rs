@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use sendoff::backend::{Options, Store};
-use sendoff::barrier::{Ack, AckBatch, BarrierId, MemberName, Outcome};
-use sendoff::store::SchemaState;
-use sendoff::worker::{
+use sendoff_conformance::servers::{fresh_database, fresh_mysql_database};
+use sendoff_core::backend::{Options, Store};
+use sendoff_core::barrier::{Ack, AckBatch, BarrierId, MemberName, Outcome};
+use sendoff_core::store::SchemaState;
+use sendoff_core::worker::{
     Delivery, DeliveryDetails, HandlingState, Limit, Subscriber, message_details,
 };
-use sendoff::{Message, Worker};
-use sendoff_conformance::servers::{fresh_database, fresh_mysql_database};
+use sendoff_core::{Message, Worker};
 use tokio::sync::watch;
 
 use super::restore;
@@ -42,7 +42,7 @@ async fn limits_results_and_aborts_continue_on_mysql() {
 }
 
 async fn check(url: &str) {
-    let store = sendoff::store_drivers().open(url, &Options::default()).unwrap();
+    let store = sendoff_stores::store_drivers().open(url, &Options::default()).unwrap();
     assert_eq!(store.admin().migrate().await.unwrap().state, SchemaState::Current);
 
     let result = details(&store, "handled").await.result.unwrap();

@@ -12,16 +12,16 @@ mod worker;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sendoff::barrier::{Ack, AckBatch, BarrierAdmin, BarrierId, MemberName, Outcome, Page};
-use sendoff::memory::MemoryPublisher;
-use sendoff::step::{Assumed, Handled, ItemQuery, ItemWrite, Step, StepEnd, StepStore};
-use sendoff::store::{
+use sendoff_conformance::cases::scaled;
+use sendoff_conformance::servers::Calls;
+use sendoff_core::barrier::{Ack, AckBatch, BarrierAdmin, BarrierId, MemberName, Outcome, Page};
+use sendoff_core::memory::MemoryPublisher;
+use sendoff_core::step::{Assumed, Handled, ItemQuery, ItemWrite, Step, StepEnd, StepStore};
+use sendoff_core::store::{
     OutboxAdmin, OutboxStore, PauseAdmin, Place, RetainedQuery, Retention, RetentionAdmin,
     SchemaState, Which,
 };
-use sendoff::{ErrorKind, Message, Relay};
-use sendoff_conformance::cases::scaled;
-use sendoff_conformance::servers::Calls;
+use sendoff_core::{ErrorKind, Message, Relay};
 
 use crate::migrations::RELEASES;
 

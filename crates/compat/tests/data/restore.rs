@@ -9,13 +9,13 @@ use aws_sdk_dynamodb::types::{
 };
 use base64::prelude::{BASE64_STANDARD, Engine};
 use regex_lite::{Captures, Regex};
-use sendoff::amazon::{Amazon, AmazonOptions, Credentials};
-use sendoff::dynamodb::{DynamoDbOptions, DynamoDbStore};
-use sendoff::mysql::{MySqlOptions, MySqlStore};
-use sendoff::postgres::{PostgresOptions, PostgresStore};
-use sendoff::sqlite::{SqliteOptions, SqliteStore};
-use sendoff::time::{Clock, Timestamp};
+use sendoff_amazon::{Amazon, AmazonOptions, Credentials};
 use sendoff_conformance::servers::{Calls, fresh_database, fresh_mysql_database, mysql_execute};
+use sendoff_core::time::{Clock, Timestamp};
+use sendoff_stores::dynamodb::{DynamoDbOptions, DynamoDbStore};
+use sendoff_stores::mysql::{MySqlOptions, MySqlStore};
+use sendoff_stores::postgres::{PostgresOptions, PostgresStore};
+use sendoff_stores::sqlite::{SqliteOptions, SqliteStore};
 use serde_json::Value;
 
 use crate::migrations::{fixture, released};

@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use sendoff::backend::{Options, Store};
-use sendoff::barrier::{BarrierId, MemberName, Outcome};
-use sendoff::schedule::{Schedule, Tick};
-use sendoff::store::delivery::SubscriberStatus;
-use sendoff::store::{SchemaState, Which};
-use sendoff::worker::{Completion, Delivery, Subscriber};
-use sendoff::{Message, Worker};
 use sendoff_conformance::servers::{fresh_database, fresh_mysql_database};
+use sendoff_core::backend::{Options, Store};
+use sendoff_core::barrier::{BarrierId, MemberName, Outcome};
+use sendoff_core::schedule::{Schedule, Tick};
+use sendoff_core::store::delivery::SubscriberStatus;
+use sendoff_core::store::{SchemaState, Which};
+use sendoff_core::worker::{Completion, Delivery, Subscriber};
+use sendoff_core::{Message, Worker};
 use tokio::sync::watch;
 
 use super::restore;
@@ -53,7 +53,7 @@ async fn schedules_updates_and_batches_continue_on_mysql() {
 }
 
 async fn check(url: &str, release: &str, quarantined_tick: &str) {
-    let store = sendoff::store_drivers().open(url, &Options::default()).unwrap();
+    let store = sendoff_stores::store_drivers().open(url, &Options::default()).unwrap();
     assert_eq!(store.admin().migrate().await.unwrap().state, SchemaState::Current);
 
     // Release 0.1.5 stored neither.

@@ -5,10 +5,11 @@
 
 use std::sync::Arc;
 
-use sendoff::postgres::{PostgresOptions, PostgresStore, WalOptions, WalStore};
-use sendoff::store::{MessageRows, OutboxAdmin, SchemaState, Which};
-use sendoff::{Layout, Mapping, Message};
 use sendoff_conformance::servers::{Postgres, PostgresConfig};
+use sendoff_core::Message;
+use sendoff_core::store::{MessageRows, OutboxAdmin, SchemaState, Which};
+use sendoff_stores::postgres::{PostgresOptions, PostgresStore, WalOptions, WalStore};
+use sendoff_stores::{Layout, Mapping};
 
 use super::{BEFORE_DUE, counts, drain, ids, restore};
 use crate::migrations::fixture;

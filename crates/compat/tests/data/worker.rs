@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use sendoff::Worker;
-use sendoff::backend::{Options, Store};
-use sendoff::barrier::BarrierId;
-use sendoff::store::{SchemaState, Which};
-use sendoff::worker::{Delivery, Subscriber};
 use sendoff_conformance::servers::{fresh_database, fresh_mysql_database};
+use sendoff_core::Worker;
+use sendoff_core::backend::{Options, Store};
+use sendoff_core::barrier::BarrierId;
+use sendoff_core::store::{SchemaState, Which};
+use sendoff_core::worker::{Delivery, Subscriber};
 use tokio::sync::watch;
 
 use super::{counts, restore};
@@ -46,7 +46,7 @@ async fn deliveries_on_mysql_are_finished() {
 }
 
 async fn finish(url: &str) {
-    let store = sendoff::store_drivers().open(url, &Options::default()).unwrap();
+    let store = sendoff_stores::store_drivers().open(url, &Options::default()).unwrap();
     assert_eq!(store.admin().migrate().await.unwrap().state, SchemaState::Current);
     assert_eq!(batch(&store).await, (1, 0, false));
 

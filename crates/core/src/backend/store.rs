@@ -46,12 +46,14 @@ pub struct Store {
 impl Store {
     /// A store with an outbox and no other capability.
     #[must_use]
+    #[doc(hidden)]
     pub fn new<S: OutboxStore + OutboxAdmin>(store: Arc<S>) -> Self {
         Self::from_parts(store.clone(), store)
     }
 
     /// Like [`Store::new`], for trait objects. Both must refer to the same outbox.
     #[must_use]
+    #[doc(hidden)]
     pub fn from_parts(outbox: Arc<dyn OutboxStore>, admin: Arc<dyn OutboxAdmin>) -> Self {
         Self {
             outbox,
@@ -71,6 +73,7 @@ impl Store {
 
     /// A store with all the capabilities that SQLite and PostgreSQL share.
     #[must_use]
+    #[doc(hidden)]
     pub fn full<S>(store: Arc<S>) -> Self
     where
         S: OutboxStore + OutboxAdmin + BarrierAdmin + ConsumerStore + PauseAdmin,
@@ -89,60 +92,70 @@ impl Store {
 
     /// Declares support for barriers.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_barriers(self, barriers: Arc<dyn BarrierAdmin>) -> Self {
         Self { barriers: Some(barriers), ..self }
     }
 
     /// Declares support for an inbox.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_inbox(self, inbox: Arc<dyn ConsumerStore>) -> Self {
         Self { inbox: Some(inbox), ..self }
     }
 
     /// Declares support for pauses.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_pauses(self, pauses: Arc<dyn PauseAdmin>) -> Self {
         Self { pauses: Some(pauses), ..self }
     }
 
     /// Declares support for retention of published messages.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_retention(self, retention: Arc<dyn RetentionAdmin>) -> Self {
         Self { retention: Some(retention), ..self }
     }
 
     /// Declares support for listing recent messages.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_tail(self, tail: Arc<dyn TailAdmin>) -> Self {
         Self { tail: Some(tail), ..self }
     }
 
     /// Declares support for row locks.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_row_locks(self, row_locks: Arc<dyn ClaimStore>) -> Self {
         Self { row_locks: Some(row_locks), ..self }
     }
 
     /// Declares support for scripts.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_scripts(self, scripts: Arc<dyn StepStore>) -> Self {
         Self { scripts: Some(scripts), ..self }
     }
 
     /// Declares support for subscribers. The admin, pause and tail APIs then cover their deliveries too.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_deliveries(self, deliveries: Arc<dyn DeliveryStore>) -> Self {
         Self { deliveries: Some(deliveries), ..self }
     }
 
     /// Declares support for items outside scripts.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_items(self, items: Arc<dyn ItemAdmin>) -> Self {
         Self { items: Some(items), ..self }
     }
 
     /// Declares support for diagnostics.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_doctor(self, doctor: Arc<dyn Doctor>) -> Self {
         Self { doctor: Some(doctor), ..self }
     }
@@ -166,6 +179,7 @@ impl Store {
 
     /// The outbox, as a relay uses it.
     #[must_use]
+    #[doc(hidden)]
     pub fn outbox(&self) -> Arc<dyn OutboxStore> {
         Arc::clone(&self.outbox)
     }
@@ -192,6 +206,7 @@ impl Store {
     ///
     /// # Errors
     /// [`ErrorKind::Invalid`] if the store lacks this capability.
+    #[doc(hidden)]
     pub fn deliveries(&self) -> Result<Arc<dyn DeliveryStore>> {
         self.deliveries.clone().ok_or_else(|| self.unsupported("workers"))
     }
@@ -216,6 +231,7 @@ impl Store {
     ///
     /// # Errors
     /// [`ErrorKind::Invalid`] if the store lacks this capability.
+    #[doc(hidden)]
     pub fn pauses(&self) -> Result<Arc<dyn PauseAdmin>> {
         let pauses = self.pauses.clone().ok_or_else(|| self.unsupported("pauses"))?;
         Ok(self.extend(&pauses).map_or(pauses, |all| all))
@@ -225,6 +241,7 @@ impl Store {
     ///
     /// # Errors
     /// [`ErrorKind::Invalid`] if the store lacks this capability.
+    #[doc(hidden)]
     pub fn retention(&self) -> Result<Arc<dyn RetentionAdmin>> {
         self.retention.clone().ok_or_else(|| self.unsupported("retention of published messages"))
     }
@@ -233,6 +250,7 @@ impl Store {
     ///
     /// # Errors
     /// [`ErrorKind::Invalid`] if the store lacks this capability.
+    #[doc(hidden)]
     pub fn tail(&self) -> Result<Arc<dyn TailAdmin>> {
         let tail = self.tail.clone().ok_or_else(|| self.unsupported("listing recent messages"))?;
         Ok(self.extend(&tail).map_or(tail, |all| all))
@@ -250,6 +268,7 @@ impl Store {
     ///
     /// # Errors
     /// [`ErrorKind::Invalid`] if the store lacks this capability.
+    #[doc(hidden)]
     pub fn scripts(&self) -> Result<Arc<dyn StepStore>> {
         self.scripts.clone().ok_or_else(|| self.unsupported("scripts"))
     }
@@ -258,6 +277,7 @@ impl Store {
     ///
     /// # Errors
     /// [`ErrorKind::Invalid`] if the store lacks this capability.
+    #[doc(hidden)]
     pub fn items(&self) -> Result<Arc<dyn ItemAdmin>> {
         self.items.clone().ok_or_else(|| self.unsupported("items"))
     }
@@ -266,6 +286,7 @@ impl Store {
     ///
     /// # Errors
     /// [`ErrorKind::Invalid`] if the store lacks this capability.
+    #[doc(hidden)]
     pub fn doctor(&self) -> Result<Arc<dyn Doctor>> {
         self.doctor.clone().ok_or_else(|| self.unsupported("diagnostics"))
     }

@@ -194,6 +194,7 @@ pub trait BarrierAdmin: fmt::Debug + Send + Sync + 'static {
     ///
     /// # Errors
     /// Database errors. Running a task again is harmless.
+    #[doc(hidden)]
     async fn run_errand(&self, task: &InternalTask) -> Result<bool>;
 }
 

@@ -71,21 +71,7 @@ impl Continuation {
     ///
     /// # Errors
     /// As [`crate::message::MessageBuilder::build`]. It cannot fail if the plan was valid.
-    pub fn message(&self, incarnation: &str, topic: &str) -> Result<Message> {
-        self.message_with_headers(incarnation, topic, Headers::new())
-    }
-
-    /// Like [`Self::message`], with the [`super::Plan::headers`].
-    ///
-    /// # Errors
-    /// As [`Self::message`].
-    #[doc(hidden)]
-    pub fn message_with_headers(
-        &self,
-        incarnation: &str,
-        topic: &str,
-        headers: Headers,
-    ) -> Result<Message> {
+    pub fn message(&self, incarnation: &str, topic: &str, headers: Headers) -> Result<Message> {
         let reason = self.reason.map_or("", Reason::as_str);
         let id = self.id()?;
         Message::builder(Self::SOURCE, topic)
@@ -269,7 +255,7 @@ mod tests {
             epoch: 2,
             reason: Some(Reason::Deadline),
         };
-        let message = continuation.message("i", "done").unwrap();
+        let message = continuation.message("i", "done", Headers::new()).unwrap();
         assert_eq!(Continuation::parse(message.body()).unwrap(), continuation);
         assert_eq!(message.headers().get(Continuation::HEADER_BARRIER), Some("b"));
         assert_eq!(Continuation::parse(br#"{"barrier":"b"}"#).unwrap().epoch, 1);

@@ -84,6 +84,7 @@ impl DeliveryClaim {
 
     /// Takes the result of a batch's member, to store it in its transaction. Otherwise the worker stores it afterwards.
     #[must_use]
+    #[doc(hidden)]
     pub fn take_result(&self) -> Option<Box<MemberResult>> {
         self.result.lock().unwrap_or_else(PoisonError::into_inner).take()
     }

@@ -61,6 +61,7 @@ pub trait InboxAdmin: fmt::Debug + Send + Sync + 'static {
     ///
     /// # Errors
     /// If the database fails.
+    #[doc(hidden)]
     async fn set_aside(&self, what: &QuarantineEntry) -> Result<()>;
 
     /// Like [`InboxAdmin::set_aside`], but returns `false` and changes nothing if the entry with
@@ -101,6 +102,7 @@ pub trait InboxAdmin: fmt::Debug + Send + Sync + 'static {
     ///
     /// # Errors
     /// If the database fails.
+    #[doc(hidden)]
     async fn requeued_deliveries(
         &self,
         consumer: &ConsumerName,
@@ -128,6 +130,7 @@ pub trait InboxAdmin: fmt::Debug + Send + Sync + 'static {
     ///
     /// # Errors
     /// If the database fails. The default always does, so that no message overtakes a quarantined one.
+    #[doc(hidden)]
     async fn first_in_line(
         &self,
         consumer: &ConsumerName,

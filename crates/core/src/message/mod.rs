@@ -146,6 +146,7 @@ impl Message {
     ///
     /// # Errors
     /// As [`MessageBuilder::build`], if another program stored an invalid message.
+    #[doc(hidden)]
     pub fn restore(stored: StoredMessage<'_>) -> Result<Self> {
         Self::checked(stored, Limits::UNBOUNDED)
     }

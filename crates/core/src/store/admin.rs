@@ -52,6 +52,7 @@ pub trait OutboxAdmin: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// # Errors
     /// Database errors.
+    #[doc(hidden)]
     async fn stats_up_to(&self, count_max: u32) -> Result<Stats> {
         let _ = count_max;
         self.stats().await
@@ -61,6 +62,7 @@ pub trait OutboxAdmin: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// # Errors
     /// Database errors.
+    #[doc(hidden)]
     async fn relay_stats(&self) -> Result<Stats> {
         self.stats().await
     }
@@ -82,6 +84,7 @@ pub trait OutboxAdmin: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// # Errors
     /// Database errors.
+    #[doc(hidden)]
     async fn holders(&self, rows_max: u32) -> Result<Vec<Holder>>;
 
     /// Requeues quarantined messages, in key order and with their attempts reset.
@@ -117,6 +120,7 @@ pub trait OutboxAdmin: std::fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// [`crate::ErrorKind::Invalid`] for more than [`MessageAction::MESSAGES_MAX`] messages. After a
     /// database error some messages may have been changed.
+    #[doc(hidden)]
     async fn act(
         &self,
         action: MessageAction,
@@ -136,6 +140,7 @@ pub trait OutboxAdmin: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// # Errors
     /// Database errors.
+    #[doc(hidden)]
     async fn try_act(
         &self,
         action: MessageAction,
@@ -149,6 +154,7 @@ pub trait OutboxAdmin: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// # Errors
     /// Database errors, or [`crate::ErrorKind::Invalid`] if the store cannot list these messages.
+    #[doc(hidden)]
     async fn browse(&self, filter: &MessageFilter) -> Result<MessagePage> {
         if filter.only_state() != Some(Place::Quarantined) {
             return Err(Error::invalid("listing messages", "this store finds messages only by id"));
@@ -165,6 +171,7 @@ pub trait OutboxAdmin: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// # Errors
     /// Those of [`Self::browse`].
+    #[doc(hidden)]
     async fn count_messages(&self, filter: &MessageFilter) -> Result<MessageCounts> {
         let mut counts = MessageCounts::default();
         for (state, mut filter) in filter.by_state() {
@@ -184,6 +191,7 @@ pub trait OutboxAdmin: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// # Errors
     /// Database errors.
+    #[doc(hidden)]
     async fn details(&self, seq: i64) -> Result<Option<MessageDetails>> {
         let _ = seq;
         Ok(None)
@@ -194,6 +202,7 @@ pub trait OutboxAdmin: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// # Errors
     /// Database errors.
+    #[doc(hidden)]
     async fn quarantine_groups(&self, count_max: u32) -> Result<Vec<QuarantineGroup>> {
         let mut groups = BTreeMap::new();
         for message in self.quarantined(0, count_max).await? {
@@ -210,6 +219,7 @@ pub trait OutboxAdmin: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// # Errors
     /// Database errors.
+    #[doc(hidden)]
     async fn activity(&self) -> Result<Activity> {
         Ok(Activity::default())
     }

@@ -134,30 +134,17 @@ pub struct BeginWith {
 }
 
 /// Checks a store's counts: quarantined, held and due messages, and leased lanes.
+///
+/// The counts stop at [`COUNT_MAX`], and those that reached it are reported as lower bounds. The due
+/// count is a sum, so the store says whether any part of it did.
 #[must_use]
-pub fn judge_stats(stats: &Stats, begin: &BeginWith, limits: &Limits) -> Vec<Finding> {
-    judge_counts(stats, u64::MAX, false, begin, limits)
-}
-
-/// Like [`judge_stats`], for counts that stop at [`COUNT_MAX`]. Those that reached it are reported
-/// as lower bounds. The due count is a sum, so the store says whether any part of it did.
-#[must_use]
-pub fn judge_capped_stats(
+pub fn judge_stats(
     stats: &Stats,
     is_due_capped: bool,
     begin: &BeginWith,
     limits: &Limits,
 ) -> Vec<Finding> {
-    judge_counts(stats, COUNT_MAX.into(), is_due_capped, begin, limits)
-}
-
-fn judge_counts(
-    stats: &Stats,
-    count_max: u64,
-    is_due_capped: bool,
-    begin: &BeginWith,
-    limits: &Limits,
-) -> Vec<Finding> {
+    let count_max = u64::from(COUNT_MAX);
     let describe = |count: u64, is_capped: bool| {
         format!("{}{}", if is_capped { "at least " } else { "" }, grouped(count))
     };
@@ -282,11 +269,7 @@ mod tests {
         let bounds = |findings: Vec<Finding>| -> Vec<bool> {
             findings.iter().map(|finding| finding.found.contains("at least 5,00")).collect()
         };
-        assert_eq!(bounds(judge_stats(&stats, &begin, &limits)), [false; 4]);
-        assert_eq!(
-            bounds(judge_capped_stats(&stats, true, &begin, &limits)),
-            [true, false, true, true]
-        );
+        assert_eq!(bounds(judge_stats(&stats, true, &begin, &limits)), [true, false, true, true]);
     }
 
     #[test]

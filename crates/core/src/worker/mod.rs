@@ -26,7 +26,7 @@ use futures_util::future::BoxFuture;
 
 pub use admin::idle::has_work;
 pub use admin::message_status::{count_messages, list_messages, message_details, message_status};
-pub use admin::registry::{remove_subscriber, remove_subscriber_with, subscribers};
+pub use admin::registry::{remove_subscriber, subscribers};
 pub use handlers::context::in_context;
 pub use handlers::handler::{Delivery, Handler, Outcome};
 pub use handlers::in_process::Completion;

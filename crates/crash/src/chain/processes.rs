@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use sendoff::consumer::{
+use sendoff_brokers::Target;
+use sendoff_core::consumer::{
     ConsumerCounters, ConsumerSettings, Delivery, Handled, HandlerError, Outstanding, Receipt,
     Step, StepError, Subscription,
 };
-use sendoff::inbox::ConsumerName;
-use sendoff::postgres::{PostgresOptions, PostgresStore};
-use sendoff::relay::{Backoff, RelaySettings};
-use sendoff::{Consumer, Error, ErrorKind, Message, Outbox, Relay, Result, Target};
+use sendoff_core::inbox::ConsumerName;
+use sendoff_core::relay::{Backoff, RelaySettings};
+use sendoff_core::{Consumer, Error, ErrorKind, Message, Outbox, Relay, Result};
+use sendoff_stores::postgres::{PostgresOptions, PostgresStore};
 use tokio_postgres::NoTls;
 
 use super::Broken;

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use sendoff::postgres::{PostgresOptions, PostgresStore};
-use sendoff::store::OutboxAdmin;
-use sendoff::{Message, Outbox};
 use sendoff_conformance::servers::Postgres;
+use sendoff_core::store::OutboxAdmin;
+use sendoff_core::{Message, Outbox};
+use sendoff_stores::postgres::{PostgresOptions, PostgresStore};
 use tokio_postgres::{Client, NoTls};
 
 use super::result::{ChainResult, Transfer};

@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sendoff::store::OutboxAdmin;
 use sendoff_conformance::servers::{MySql, Postgres};
+use sendoff_core::store::OutboxAdmin;
 
 use crate::ledger::{Arrival, Committed};
 use crate::writers::Database;

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use mysql_async::prelude::{FromRow, Queryable};
 use rusqlite::Connection;
-use sendoff::mysql::{MySqlOptions, MySqlStore};
-use sendoff::postgres::{PostgresOptions, PostgresStore, WalInit, WalOptions, WalStore};
-use sendoff::sqlite::{SqliteOptions, SqliteStore};
-use sendoff::store::OutboxAdmin;
 use sendoff_conformance::servers::{MySql, Postgres, PostgresConfig, mysql_execute};
+use sendoff_core::store::OutboxAdmin;
+use sendoff_stores::mysql::{MySqlOptions, MySqlStore};
+use sendoff_stores::postgres::{PostgresOptions, PostgresStore, WalInit, WalOptions, WalStore};
+use sendoff_stores::sqlite::{SqliteOptions, SqliteStore};
 use tokio_postgres::NoTls;
 use tokio_postgres::types::ToSql;
 use uuid::Uuid;
@@ -236,7 +236,7 @@ impl Store {
     }
 }
 
-async fn create_slot(url: &str) -> sendoff::Result<Box<WalStore>> {
+async fn create_slot(url: &str) -> sendoff_core::Result<Box<WalStore>> {
     let outbox = PostgresStore::new(url, PostgresOptions::default())?;
     let store = Box::new(WalStore::without_layout(outbox, WalOptions::default())?);
     store.init(WalInit::default()).await?;

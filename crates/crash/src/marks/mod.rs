@@ -153,6 +153,6 @@ impl Mark {
 /// Returns nanoseconds since boot, a clock that all processes share.
 #[must_use]
 pub fn now() -> u64 {
-    let since_boot = sendoff::time::Clock::system().since_boot();
+    let since_boot = sendoff_core::time::Clock::system().since_boot();
     u64::try_from(since_boot.as_nanos()).unwrap_or(u64::MAX)
 }

@@ -233,7 +233,7 @@ pub fn history(path: &Path, of: impl Fn(u128) -> bool) -> io::Result<Vec<Mark>> 
 mod tests {
     use super::{Counts, Log};
     use crate::marks::{Marks, Phase, now};
-    use sendoff::lane::Lane;
+    use sendoff_core::lane::Lane;
 
     #[test]
     fn a_log_tracks_in_flight_messages_and_their_start() {

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
-use sendoff::lane::Lane;
+use sendoff_core::lane::Lane;
 
 use super::{Mark, Phase, now};
 

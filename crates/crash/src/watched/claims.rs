@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use sendoff::lane::Lane;
-use sendoff::store::{
+use sendoff_core::lane::Lane;
+use sendoff_core::store::{
     ClaimRequest, ClaimResult, ClaimStore, Claimed, ClaimedRow, Content, Mark, Marked, RelayId,
 };
-use sendoff::{Message, PublishError, Result};
+use sendoff_core::{Message, PublishError, Result};
 use uuid::Uuid;
 
 use super::exit_on_error;

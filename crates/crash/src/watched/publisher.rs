@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use sendoff::publisher::{
+use sendoff_core::publisher::{
     Answers, PublishBatch, PublishClass, PublisherLimits, RunLimits, RunResult,
 };
-use sendoff::{Message, PublishError, Publisher};
+use sendoff_core::{Message, PublishError, Publisher};
 use uuid::Uuid;
 
 use super::exit_on_error;

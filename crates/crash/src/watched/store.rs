@@ -5,14 +5,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use sendoff::lane::Lane;
-use sendoff::store::delivery::DeliveryStore;
-use sendoff::store::{
+use sendoff_core::lane::Lane;
+use sendoff_core::store::delivery::DeliveryStore;
+use sendoff_core::store::{
     Backlog, Content, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant, LeaseRequest,
     OpenSender, OutboxStore, Outcome, PublishResult, RelayHeartbeat, RelayId, ResumeRequest,
     ResumeResult, Settled,
 };
-use sendoff::{Message, PublishError, Result};
+use sendoff_core::{Message, PublishError, Result};
 use uuid::Uuid;
 
 use super::exit_on_error;

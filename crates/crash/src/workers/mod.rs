@@ -13,8 +13,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
-use sendoff::backend::Options;
-use sendoff::store::Which;
+use sendoff_core::backend::Options;
+use sendoff_core::store::Which;
 
 pub use self::process::{WorkerArguments, work};
 use crate::environment::{Environment, StoreKind, TargetKind};
@@ -101,8 +101,9 @@ pub fn run(
 }
 
 fn drain(env: &Environment, orders: usize) -> io::Result<()> {
-    let draining = |error: sendoff::Error| failed("draining", error);
-    let open = async { sendoff::store_drivers().open(&env.store_url(), &Options::default()) };
+    let draining = |error: sendoff_core::Error| failed("draining", error);
+    let open =
+        async { sendoff_stores::store_drivers().open(&env.store_url(), &Options::default()) };
     let admin = env.block_on(open).map_err(draining)?.admin();
 
     let begun = Instant::now();

@@ -5,13 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use sendoff::backend::Options;
-use sendoff::consumer::{HandlerError, Step};
-use sendoff::inbox::ConsumerName;
-use sendoff::postgres::{PostgresOptions, PostgresStore};
-use sendoff::relay::{Backoff, RelayCounters, RelaySettings, Routes};
-use sendoff::worker::Subscriber;
-use sendoff::{Target, Worker, mysql, sqlite, store_drivers};
+use sendoff_brokers::Target;
+use sendoff_core::Worker;
+use sendoff_core::backend::Options;
+use sendoff_core::consumer::{HandlerError, Step};
+use sendoff_core::inbox::ConsumerName;
+use sendoff_core::relay::{Backoff, RelayCounters, RelaySettings, Routes};
+use sendoff_core::worker::Subscriber;
+use sendoff_stores::postgres::{PostgresOptions, PostgresStore};
+use sendoff_stores::{mysql, sqlite, store_drivers};
 
 use crate::failed;
 use crate::process::stopped;
@@ -43,7 +45,7 @@ pub(super) async fn build(
     url: &str,
     subscribers: &[String],
     broker: Option<&str>,
-) -> sendoff::Result<Worker> {
+) -> sendoff_core::Result<Worker> {
     let backoff = Backoff { first: Duration::from_millis(20), max: Duration::from_millis(200) };
     let settings = RelaySettings {
         lease: LEASE,
@@ -69,7 +71,7 @@ pub(super) async fn build(
 }
 
 /// `email` makes a call before its transaction.
-fn subscriber(url: &str, name: &str) -> sendoff::Result<Subscriber> {
+fn subscriber(url: &str, name: &str) -> sendoff_core::Result<Subscriber> {
     let step = step(url, name)?;
     if name != "email" {
         return Subscriber::new(name, ["orders.>"], step);
@@ -83,7 +85,7 @@ fn subscriber(url: &str, name: &str) -> sendoff::Result<Subscriber> {
     })
 }
 
-fn step(url: &str, subscriber: &str) -> sendoff::Result<Arc<dyn Step>> {
+fn step(url: &str, subscriber: &str) -> sendoff_core::Result<Arc<dyn Step>> {
     let insert = format!("INSERT INTO handled (subscriber, id) VALUES ('{subscriber}', ?)");
     Ok(match url.split_once(':') {
         Some(("sqlite", path)) => sqlite::steps_by_rusqlite(path, move |transaction, message| {

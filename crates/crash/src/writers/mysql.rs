@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, OptsBuilder, Transaction, TxOpts};
-use sendoff::{Message, Outbox};
+use sendoff_core::{Message, Outbox};
 
 use super::Task;
 use super::plan::{Placing, Plan};

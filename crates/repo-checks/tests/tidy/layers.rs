@@ -17,13 +17,17 @@ const CRATES: [(&str, &[&str], &[&str]); 19] = [
     ("crates/server", &["core", "script"], &[]),
     (
         "crates/sendoff",
-        &["core", "amazon", "stores", "brokers", "formats", "script", "server"],
+        &["core", "amazon", "stores", "brokers", "formats", "server"],
         &["conformance"],
     ),
     ("crates/conformance", &["core"], &[]),
-    ("crates/cli", &["sendoff"], &["conformance"]),
-    ("crates/crash", &["sendoff", "core", "stores", "brokers", "conformance"], &[]),
-    ("crates/compat", &[], &["sendoff", "conformance"]),
+    (
+        "crates/cli",
+        &["core", "amazon", "stores", "brokers", "formats", "script", "server"],
+        &["conformance"],
+    ),
+    ("crates/crash", &["core", "stores", "brokers", "conformance"], &[]),
+    ("crates/compat", &[], &["sendoff", "core", "amazon", "stores", "brokers", "conformance"]),
     ("crates/scenario", &[], &["core", "stores", "conformance"]),
     ("crates/repo-checks", &[], &[]),
     (

@@ -5,5 +5,6 @@ mod cycles;
 mod docs;
 mod failure_modes;
 mod layers;
+mod promise;
 mod schema;
 mod text;

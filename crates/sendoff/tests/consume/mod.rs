@@ -18,13 +18,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sendoff::barrier::{BarrierAdmin, BarrierId, Plan};
-use sendoff::consumer::{ConsumerCounters, ConsumerSettings, ConsumerStore, HandlerError, Step};
+use sendoff::consumer::{ConsumerCounters, ConsumerSettings, HandlerError, Step};
 use sendoff::inbox::{ConsumerName, DeliveryQuery};
 use sendoff::nats::{NatsOptions, NatsPublisher, NatsSubscription, SubscriptionOptions};
 use sendoff::relay::Backoff;
 use sendoff::store::OutboxAdmin;
 use sendoff::{Consumer, Message, Outbox, Publisher};
 use sendoff_conformance::servers::Nats;
+use sendoff_core::consumer::ConsumerStore;
 
 /// The timeout for anything that is expected to happen.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -4,13 +4,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use sendoff::barrier::{Barriers, Outcome};
-use sendoff::consumer::{ConsumerSettings, ConsumerStore, Step};
+use sendoff::consumer::{ConsumerSettings, Step};
 use sendoff::inbox::{DeliveryQuery, InboxAdmin};
 use sendoff::nats::{NatsOptions, NatsPublisher, NatsSubscription, SubscriptionOptions};
 use sendoff::sqlite::{SqliteOptions, SqliteStore, steps_by_rusqlite, steps_by_sqlx};
 use sendoff::store::OutboxAdmin;
 use sendoff::{Consumer, Message, Outbox, Publisher};
 use sendoff_conformance::servers::Nats;
+use sendoff_core::consumer::ConsumerStore;
 use sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions};
 
 use crate::consume::{

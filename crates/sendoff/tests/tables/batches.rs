@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use sendoff::PublishError;
 use sendoff::memory::{Act, MemoryPublisher, On};
-use sendoff::publisher::RunLimits;
 use sendoff::relay::{Hold, RelayGate, RowLockRelay, RowLockSettings};
-use sendoff::{Mapping, PublishError};
+use sendoff_core::publisher::RunLimits;
+use sendoff_stores::Mapping;
 
 use crate::tables::fixture::{Database, Table, until};
 use crate::tables::running::{Running, run_with, settings};

@@ -4,12 +4,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sendoff::Result;
 use sendoff::event::{Event, EventRows, OutboxSink, Sink};
 use sendoff::postgres::{PostgresEngine, PostgresOptions};
 use sendoff::sqlite::{SqliteEngine, SqliteOptions};
-use sendoff::store::{ClaimStore, Doctor, Finding, MessageRows, ReadRow};
-use sendoff::{Engine, Layout, Result};
+use sendoff::store::Finding;
 use sendoff_conformance::servers::fresh_database;
+use sendoff_core::store::{ClaimStore, Doctor, MessageRows, ReadRow};
+use sendoff_stores::{Engine, Layout};
 use tokio_postgres::{Client, NoTls};
 
 /// The timeout for anything that is expected to happen.
@@ -180,7 +182,7 @@ impl Database {
     }
 
     /// Returns a table with a custom column mapping.
-    pub(crate) fn mapped(&self, mapping: sendoff::Mapping) -> Table {
+    pub(crate) fn mapped(&self, mapping: sendoff_stores::Mapping) -> Table {
         let layout = Layout::mapped("custom", mapping).unwrap().with_deletes_confirmed();
         self.layout(&layout, MessageRows::of_source("custom"))
     }

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use sendoff::ErrorKind;
 use sendoff::event::EventRows;
 use sendoff::memory::{Act, MemoryPublisher, On};
-use sendoff::publisher::PublishError;
 use sendoff::relay::{OnceEnd, RelayGate, RowLockRelay, RowLockSettings};
-use sendoff::store::{Finding, Grade, MessageRows};
-use sendoff::{ErrorKind, Layout, Mapping, Sharing, StatusWords};
+use sendoff::store::{Finding, Grade};
+use sendoff_core::publisher::PublishError;
+use sendoff_core::store::MessageRows;
+use sendoff_stores::{Layout, Mapping, Sharing, StatusWords};
 
 use crate::tables::fixture::{Database, Table, until};
 use crate::tables::running::{run, run_with, settings};
@@ -349,8 +351,8 @@ async fn batches_are_bounded_in_bytes(db: Database) {
         letter(&db, about).await;
     }
     let table = db.mapped(letters());
-    let relay = sendoff::store::RelayId::new();
-    let request = |bytes_max| sendoff::store::ClaimRequest {
+    let relay = sendoff_core::store::RelayId::new();
+    let request = |bytes_max| sendoff_core::store::ClaimRequest {
         relay: relay.clone(),
         target: None,
         target_name: String::new(),
@@ -377,7 +379,7 @@ async fn a_mapped_table_is_not_created_by_migrate(db: Database) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn works_through_a_transaction_mode_pooler() {
     use sendoff::postgres::{Pooler, PostgresEngine, PostgresOptions};
-    use sendoff::store::ClaimStore;
+    use sendoff_core::store::ClaimStore;
     let db = Database::postgres().await;
     let table = db.messaging().await;
     db.emit(&table, &["1", "2", "3", "4"]).await;

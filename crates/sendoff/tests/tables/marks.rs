@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use sendoff::memory::{Act, MemoryPublisher, On};
-use sendoff::publisher::PublishError;
 use sendoff::relay::{RelayGate, RowLockSettings};
+use sendoff_core::publisher::PublishError;
 
 use crate::tables::fixture::{Database, until};
 use crate::tables::layouts::{drain, letter, letters, letters_table};
@@ -40,13 +40,13 @@ async fn published_rows_are_marked_even_if_marking_a_failure_fails(db: Database)
 async fn a_blocking_row_is_reported_by_its_id(db: Database) {
     db.execute("CREATE TABLE notes (id varchar(20) PRIMARY KEY, about text, body text)").await;
     db.execute("INSERT INTO notes VALUES ('ord-417', NULL, 'x')").await;
-    let table = db.mapped(sendoff::Mapping {
+    let table = db.mapped(sendoff_stores::Mapping {
         table: "notes".to_owned(),
         id: "id".to_owned(),
         order: Some("id".to_owned()),
         topic: Some("about".to_owned()),
         body: "body".to_owned(),
-        ..sendoff::Mapping::default()
+        ..sendoff_stores::Mapping::default()
     });
     let relay = run(table.claims(), &MemoryPublisher::new());
     until("it is reported", || async { !relay.reports("store").is_empty() }).await;

@@ -5,11 +5,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use sendoff::Message;
 use sendoff::event::EventRows;
 use sendoff::memory::{Act, MemoryPublisher, On};
-use sendoff::publisher::{PublishError, Publisher};
 use sendoff::relay::{RelayGate, RowLockSettings};
-use sendoff::{Layout, Message, Sharing};
+use sendoff_core::publisher::{PublishError, Publisher};
+use sendoff_stores::{Layout, Sharing};
 
 use crate::tables::fixture::{Database, until};
 use crate::tables::running::{run, run_with, settings};

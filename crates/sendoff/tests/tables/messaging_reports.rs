@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use sendoff::memory::{Act, MemoryPublisher, On};
-use sendoff::publisher::PublishError;
 use sendoff::relay::{RelayGate, Report, RowLockRelay, RowLockSettings};
+use sendoff_core::publisher::PublishError;
 
 use crate::tables::fixture::{Database, until};
 use crate::tables::running::{run, run_with, settings};

@@ -2,7 +2,8 @@
 
 use sendoff::ErrorKind;
 use sendoff::event::{EventKind, EventRows, OutboxSink, Recorder, Sink};
-use sendoff::{Layout, Message, Outbox};
+use sendoff::{Message, Outbox};
+use sendoff_stores::Layout;
 
 use crate::tables::fixture::{Database, Table, chain, event};
 

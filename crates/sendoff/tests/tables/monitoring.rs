@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use sendoff::memory::{Act, MemoryPublisher, On};
-use sendoff::publisher::PublishError;
 use sendoff::relay::{RelayGate, RowLockSettings};
+use sendoff_core::publisher::PublishError;
 
 use crate::tables::fixture::{Database, until};
 use crate::tables::running::{run, run_with, settings};

@@ -4,9 +4,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use sendoff::memory::MemoryPublisher;
-use sendoff::publisher::Publisher;
 use sendoff::relay::{Gate, Readiness, RelayCounters, Report, RowLockRelay, RowLockSettings};
-use sendoff::store::ClaimStore;
+use sendoff_core::publisher::Publisher;
+use sendoff_core::store::ClaimStore;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 

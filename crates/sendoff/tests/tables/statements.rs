@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use sendoff::ErrorKind;
 use sendoff::memory::MemoryPublisher;
 use sendoff::relay::{RowLockRelay, RowLockSettings};
-use sendoff::store::MessageRows;
-use sendoff::{Engine, ErrorKind};
+use sendoff_core::store::MessageRows;
+use sendoff_stores::Engine;
 
 use crate::tables::fixture::{Database, Table, until};
 use crate::tables::running::{run, settings};
@@ -184,7 +185,8 @@ async fn a_relay_of_one_sqlite_file_stands_by_and_takes_over_when_the_other_dies
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn on_sqlite_a_lost_lease_marks_only_published_rows() {
-    use sendoff::store::{ClaimRequest, ClaimResult, Mark, QuarantineReason, RelayId};
+    use sendoff::store::QuarantineReason;
+    use sendoff_core::store::{ClaimRequest, ClaimResult, Mark, RelayId};
     let db = Database::sqlite();
     with_letters(&db, 2).await;
     let table = db.engine(&engine(&db), rows()).unwrap();

@@ -118,6 +118,7 @@ impl Admin {
 
     /// Shows the counters from [`Host::tenant_stats`](sendoff_script::host::Host::tenant_stats).
     #[cfg(feature = "script")]
+    #[doc(hidden)]
     pub fn tenants(self, stats: impl Fn() -> Vec<TenantStats> + Send + Sync + 'static) -> Self {
         Self { tenants: Some(Box::new(stats)), ..self }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use sendoff_core::backend::Store;
 use sendoff_core::store::delivery::SubscriberStatus;
-use sendoff_core::store::doctor::{BeginWith, Limits, judge_capped_stats};
+use sendoff_core::store::doctor::{BeginWith, Limits, judge_stats};
 use sendoff_core::store::{Finding, Grade, LiveRelay, Stall, StallCause, Stats};
 
 use super::COUNT_MAX;
@@ -54,7 +54,7 @@ fn without_own_checks(sample: &Sample, limits: &Limits) -> Vec<Finding> {
     let Sample { due, held, quarantined, lag_ms, .. } = *sample;
     let stats = Stats { due, held, quarantined, oldest_due_ms: lag_ms, ..Stats::default() };
     let (is_capped, limits) = (due >= COUNT_MAX.into(), Limits { lanes: false, ..*limits });
-    let mut findings = judge_capped_stats(&stats, is_capped, &BeginWith::default(), &limits);
+    let mut findings = judge_stats(&stats, is_capped, &BeginWith::default(), &limits);
     findings.retain(|finding| finding.grade != Grade::Ok);
     findings.insert(0, Finding::ok("table", "reachable and migrated"));
     findings

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use async_trait::async_trait;
 use sendoff_core::store::doctor::{
-    BeginWith, COUNT_MAX, Limits, judge_capped_stats, judge_schema, judge_versions,
+    BeginWith, COUNT_MAX, Limits, judge_schema, judge_stats, judge_versions,
 };
 use sendoff_core::store::{Doctor, Finding, OutboxAdmin};
 use sendoff_core::time::Clock;
@@ -54,7 +54,7 @@ async fn examine(store: &MySqlStore, limits: &Limits, findings: &mut Vec<Finding
         holding: holders.into_iter().map(|one| one.id).collect(),
     };
     let stats = backlog::stats(&mut connection, COUNT_MAX).await?;
-    findings.extend(judge_capped_stats(&stats, stats.pending >= COUNT_MAX.into(), &begin, limits));
+    findings.extend(judge_stats(&stats, stats.pending >= COUNT_MAX.into(), &begin, limits));
     let relays = store.activity().await?.relays.unwrap_or_default();
     let versions: Vec<_> = relays.into_iter().map(|relay| relay.version).collect();
     findings.push(judge_versions(&versions, env!("CARGO_PKG_VERSION")));

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use sendoff_core::store::doctor::{
-    BeginWith, COUNT_MAX, Limits, judge_capped_stats, judge_schema, judge_versions,
+    BeginWith, COUNT_MAX, Limits, judge_schema, judge_stats, judge_versions,
 };
 use sendoff_core::store::{Doctor, Finding, OutboxAdmin};
 use sendoff_core::text::counted;
@@ -90,7 +90,7 @@ impl PostgresStore {
         });
         let limit = i64::from(COUNT_MAX);
         for row in &self.read_by_index(OPERATION, sql::STATS_CAPPED, &[&limit]).await? {
-            findings.extend(judge_capped_stats(&admin::stats(row), row.get(12), &begin, limits));
+            findings.extend(judge_stats(&admin::stats(row), row.get(12), &begin, limits));
         }
         for row in &self.read(OPERATION, sql::EXAMINE_RELAYS, &[&limit]).await? {
             let versions: Vec<Option<String>> = row.get(0);

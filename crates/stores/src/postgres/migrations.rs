@@ -312,8 +312,9 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "delivery_check_claim",
     "delivery_allow_again",
     "delivery_is_running",
-    "outbox_has_unconverted_copies",
+    "outbox_has_copies",
     "outbox_forget_subscriber",
+    "outbox_refuse_old_relay",
     "barrier_wait_longer",
     "barrier_extend",
     "barrier_report",
@@ -340,7 +341,26 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "outbox_message_details",
     "outbox_abort",
     "delivery_keep_result",
+    "outbox_has_unconverted_copies",
 ];
+
+/// Version 17 drops these functions. They stay in [`FUNCTIONS`], because earlier versions print that list.
+pub(super) const DROPPED_FUNCTIONS: &[&str] = &["outbox_has_copies", "outbox_refuse_old_relay"];
+
+/// Version 17 drops these relations.
+pub(super) const DROPPED_RELATIONS: &[&str] = &["outbox_blockers"];
+
+/// The functions that exist after a version.
+pub(super) fn functions(version: u32) -> Vec<&'static str> {
+    let exists = |function: &&str| {
+        let head = format!("FUNCTION sendoff.{}(", function.split('(').next().unwrap_or_default());
+        let is_created = version == VERSION
+            || MIGRATIONS.iter().any(|(since, text)| *since <= version && text.contains(&head));
+
+        is_created && !(version >= 17 && DROPPED_FUNCTIONS.contains(function))
+    };
+    FUNCTIONS.iter().copied().filter(exists).collect()
+}
 
 pub(super) const TRIGGERS: &[&str] = &["outbox_record_keys", "zz_outbox_check"];
 

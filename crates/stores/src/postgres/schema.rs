@@ -9,7 +9,7 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Row};
 
 use super::error::error_kind;
-use super::migrations::{FUNCTIONS, MIGRATIONS, RELATIONS, TRIGGERS, VERSION, usable, usable_from};
+use super::migrations::{MIGRATIONS, RELATIONS, TRIGGERS, VERSION, functions, usable, usable_from};
 use super::pool::{Checkout, Pool};
 use super::schema_name::SchemaName;
 use super::sql::{self, ownership};
@@ -176,7 +176,8 @@ async fn read(
     }
     let mut missing: Vec<String> = Vec::new();
     if version <= VERSION || usable(version, usable_from) {
-        let params: [&(dyn ToSql + Sync); 4] = [&RELATIONS, &FUNCTIONS, &TRIGGERS, &name.quoted()];
+        let params: [&(dyn ToSql + Sync); 4] =
+            [&RELATIONS, &functions(VERSION), &TRIGGERS, &name.quoted()];
         let rows = ask(client, name, sql::SCHEMA_MISSING, &params).await?;
         missing.extend(rows.iter().map(|row| row.get::<_, String>(0)));
     }

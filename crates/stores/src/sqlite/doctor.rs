@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use rusqlite::Connection;
 use sendoff_core::Error;
 use sendoff_core::store::doctor::{
-    BeginWith, COUNT_MAX, Limits, judge_capped_stats, judge_schema, judge_versions,
+    BeginWith, COUNT_MAX, Limits, judge_schema, judge_stats, judge_versions,
 };
 use sendoff_core::store::{Doctor, Finding};
 
@@ -46,7 +46,7 @@ fn examine(session: &Session<'_>, limits: &Limits) -> Result<Vec<Finding>, Failu
             let now = Session::now(tx)?;
             let stats = stats(tx, COUNT_MAX.into())?;
             let is_due_capped = stats.pending >= COUNT_MAX.into();
-            findings.extend(judge_capped_stats(&stats, is_due_capped, &begin_with(tx)?, limits));
+            findings.extend(judge_stats(&stats, is_due_capped, &begin_with(tx)?, limits));
             findings.push(judge_versions(&versions(tx, now)?, env!("CARGO_PKG_VERSION")));
         }
         Ok(findings)

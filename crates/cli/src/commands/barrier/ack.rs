@@ -1,6 +1,6 @@
 //! `sendoff barrier ack ID MEMBER`: one acknowledgement.
 
-use sendoff::barrier::{Ack, AckBatch, Acked, BarrierId, Outcome};
+use sendoff_core::barrier::{Ack, AckBatch, Acked, BarrierId, Outcome};
 
 use super::{json, member, open, or_failure};
 use crate::arguments::AckArguments;

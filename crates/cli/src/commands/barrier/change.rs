@@ -1,7 +1,7 @@
 //! `sendoff barrier cancel`, `grow`, `seal`, `reopen`, `retry`, `exclude` and `reconcile`.
 
-use sendoff::barrier::{BarrierId, Change, Changed, MemberAnswer, RefusalCode};
-use sendoff::server::operations::barriers::{self, Reconciled};
+use sendoff_core::barrier::{BarrierId, Change, Changed, MemberAnswer, RefusalCode};
+use sendoff_server::operations::barriers::{self, Reconciled};
 
 use super::{member, members, open, or_failure};
 use crate::arguments::{GrowArguments, MemberArguments, ReopenArguments};

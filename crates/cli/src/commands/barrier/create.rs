@@ -1,12 +1,12 @@
 //! `sendoff barrier create`.
 
-use sendoff::barrier::{
+use sendoff_brokers::file::FolderKeys;
+use sendoff_core::barrier::{
     BarrierId, Counting, Created, OnDeadline, Plan, PlanBuilder, Policy, Probe,
 };
-use sendoff::file::FolderKeys;
-use sendoff::server::json::misread;
-use sendoff::text::BYTE_ORDER_MARK;
-use sendoff::{Error, Result};
+use sendoff_core::text::BYTE_ORDER_MARK;
+use sendoff_core::{Error, Result};
+use sendoff_server::json::misread;
 
 use super::{duration, json, member, members, open, or_failure};
 use crate::arguments::CreateArguments;
@@ -29,7 +29,9 @@ pub(super) async fn run(
     let members = members(&arguments.members).await?;
     let plan = tokio::task::spawn_blocking(move || members.add_to(plan).build())
         .await
-        .map_err(|error| Error::new(sendoff::ErrorKind::Unexpected, OPERATION).caused_by(error))?
+        .map_err(|error| {
+            Error::new(sendoff_core::ErrorKind::Unexpected, OPERATION).caused_by(error)
+        })?
         .map_err(|refusal| Failure::refused(OPERATION, refusal))?;
     let store = open(configuration).await?;
     let created = or_failure(&store, OPERATION, store.barriers()?.create_barrier(&plan).await)?;

@@ -6,12 +6,12 @@
 use std::io::{self, BufRead};
 use std::time::Duration;
 
-use sendoff::barrier::{
+use sendoff_core::barrier::{
     Ack, AckBatch, AckedBatch, BarrierId, MemberAnswer, MemberName, Refusal, RefusalCode,
 };
-use sendoff::server::json::{Acknowledgement, misread};
-use sendoff::text::{Line, Lines};
-use sendoff::{Error, ErrorKind, Result};
+use sendoff_core::text::{Line, Lines};
+use sendoff_core::{Error, ErrorKind, Result};
+use sendoff_server::json::{Acknowledgement, misread};
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::time::Instant;

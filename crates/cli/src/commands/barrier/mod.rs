@@ -15,9 +15,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
 
-use sendoff::barrier::{Answer, BarrierId, Json, MemberName, Refusal, RefusalCode};
-use sendoff::server::json::Members;
-use sendoff::{Error, ErrorKind, Result};
+use sendoff_core::barrier::{Answer, BarrierId, Json, MemberName, Refusal, RefusalCode};
+use sendoff_core::{Error, ErrorKind, Result};
+use sendoff_server::json::Members;
 
 use crate::arguments::{BarrierCommand, MembersArguments};
 use crate::configuration::{Configuration, parse_duration};
@@ -113,7 +113,7 @@ fn duration(flag: &'static str, text: &str) -> Result<Duration> {
 /// Parses a flag's JSON. The error does not quote the value.
 fn json(flag: &'static str, text: Option<&str>) -> Result<Option<Json>> {
     text.map(|text| {
-        Json::parse(text.trim_start_matches(sendoff::text::BYTE_ORDER_MARK)).map_err(|error| {
+        Json::parse(text.trim_start_matches(sendoff_core::text::BYTE_ORDER_MARK)).map_err(|error| {
             Error::invalid(READING, format!("{flag} is not JSON"))
                 .caused_by(error)
                 .advice(format!("quote it for the shell: {flag} '{{\"ref\": 7}}'"))

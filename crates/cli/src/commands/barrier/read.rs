@@ -1,8 +1,8 @@
 //! `sendoff barrier status`, `why` and `list`.
 
-use sendoff::barrier::BarrierId;
-use sendoff::server::json::StatusWithState;
-use sendoff::server::operations::{barriers, why};
+use sendoff_core::barrier::BarrierId;
+use sendoff_server::json::StatusWithState;
+use sendoff_server::operations::{barriers, why};
 use serde_json::json;
 
 use super::{open, require_found, text};

@@ -2,8 +2,8 @@
 
 use std::io::{self, BufWriter, Write};
 
-use sendoff::barrier::{BarrierId, MemberName, Page, Refusal, RefusalCode, Which};
-use sendoff::server::operations::results::{self, ResultsPage};
+use sendoff_core::barrier::{BarrierId, MemberName, Page, Refusal, RefusalCode, Which};
+use sendoff_server::operations::results::{self, ResultsPage};
 
 use super::{member, open, require_found, text};
 use crate::arguments::ResultsArguments;

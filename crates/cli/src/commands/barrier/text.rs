@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use sendoff::barrier::{
+use sendoff_core::barrier::{
     BarrierState, Evidence, EvidenceKind, Outcome, Status, Why, invisible_difference,
 };
-use sendoff::server::operations::results::MemberResult;
-use sendoff::server::operations::why::{Diagnosis, Explained, MemberMessage};
-use sendoff::time::Timestamp;
+use sendoff_core::time::Timestamp;
+use sendoff_server::operations::results::MemberResult;
+use sendoff_server::operations::why::{Diagnosis, Explained, MemberMessage};
 
 use crate::output::{counted, grouped, plural, shown, table};
 use crate::store::quoted;
@@ -140,7 +140,7 @@ fn member_message(message: &MemberMessage) -> String {
 }
 
 fn waits(why: &Why) -> String {
-    use sendoff::barrier::BarrierState as State;
+    use sendoff_core::barrier::BarrierState as State;
     let status = &why.status;
     match status.state {
         State::Open if status.pending > 0 => {

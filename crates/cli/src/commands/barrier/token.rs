@@ -1,8 +1,8 @@
 //! `sendoff barrier token`: tokens with which partners acknowledge without an account.
 
-use sendoff::Error;
-use sendoff::barrier::{BarrierId, MemberName};
-use sendoff::server::Signer;
+use sendoff_core::Error;
+use sendoff_core::barrier::{BarrierId, MemberName};
+use sendoff_server::Signer;
 use serde_json::json;
 
 use super::{duration, member, open, require_found};

@@ -8,12 +8,13 @@ mod step;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sendoff::backend::{Options, Setting};
-use sendoff::consumer::{ConsumerCounters, ConsumerSettings, KeyOrder};
-use sendoff::inbox::ConsumerName;
-use sendoff::relay::Backoff;
-use sendoff::server::Monitor;
-use sendoff::{Consumer, Error, Publisher, Result, target_drivers};
+use sendoff_brokers::target_drivers;
+use sendoff_core::backend::{Options, Setting};
+use sendoff_core::consumer::{ConsumerCounters, ConsumerSettings, KeyOrder};
+use sendoff_core::inbox::ConsumerName;
+use sendoff_core::relay::Backoff;
+use sendoff_core::{Consumer, Error, Publisher, Result};
+use sendoff_server::Monitor;
 use serde_json::json;
 
 use crate::admin;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use sendoff::consumer::{Handled, HandlerError, Step, StepError};
-use sendoff::inbox::ConsumerName;
-use sendoff::{Message, Publisher};
+use sendoff_core::consumer::{Handled, HandlerError, Step, StepError};
+use sendoff_core::inbox::ConsumerName;
+use sendoff_core::{Message, Publisher};
 
 #[derive(Debug)]
 pub(super) struct Post(pub(super) Arc<dyn Publisher>);

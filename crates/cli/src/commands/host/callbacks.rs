@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
-use sendoff::script::{Request, Signature, check_name};
-use sendoff::server::{CallbackAuth, Tenants};
+use sendoff_script::{Request, Signature, check_name};
+use sendoff_server::{CallbackAuth, Tenants};
 use serde::Deserialize;
 
 use super::secrets::SecretSources;
@@ -63,7 +63,7 @@ impl Callback {
         Ok(())
     }
 
-    fn auth(&self, secrets: &[String]) -> sendoff::Result<CallbackAuth> {
+    fn auth(&self, secrets: &[String]) -> sendoff_core::Result<CallbackAuth> {
         let auth = match (&self.signature, &self.basic, &self.query) {
             (Some(signature), _, _) => CallbackAuth::signature(signature.clone(), secrets),
             (_, Some(user), _) => CallbackAuth::basic(user, secrets),

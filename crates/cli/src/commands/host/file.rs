@@ -5,12 +5,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use sendoff::backend::{Options, Setting};
-use sendoff::script::bucket::BucketKeys;
-use sendoff::script::host::{ExternalQueue, Resident};
-use sendoff::script::{Request, Tenant};
-use sendoff::server::Tenants;
-use sendoff::{Error, ErrorKind, Result, StoreContext, store_drivers, target_drivers};
+use sendoff_brokers::target_drivers;
+use sendoff_core::backend::{Options, Setting};
+use sendoff_core::{Error, ErrorKind, Result};
+use sendoff_script::bucket::BucketKeys;
+use sendoff_script::host::{ExternalQueue, Resident};
+use sendoff_script::{Request, Tenant};
+use sendoff_server::Tenants;
+use sendoff_stores::{StoreContext, store_drivers};
 use serde::Deserialize;
 use toml::de::{DeTable, Deserializer};
 
@@ -69,7 +71,7 @@ impl HostFile {
     /// # Errors
     /// If it is unreadable, is not TOML or has an unknown key. The error names the file and line.
     pub(super) fn read(path: &Path) -> Result<Self> {
-        let text = sendoff::text::read_file(path).map_err(|error| {
+        let text = sendoff_core::text::read_file(path).map_err(|error| {
             Error::new(ErrorKind::Invalid, OPERATION)
                 .subject(path.display().to_string())
                 .caused_by(error)
@@ -294,7 +296,7 @@ impl HostFile {
 mod tests {
     use super::{Configuration, HostFile, Resources};
 
-    async fn read(text: &str) -> sendoff::Result<HostFile> {
+    async fn read(text: &str) -> sendoff_core::Result<HostFile> {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("host.toml");
         std::fs::write(&path, text).unwrap();
@@ -341,7 +343,7 @@ mod tests {
         std::fs::write(&path, WHOLE).unwrap();
         let file = HostFile::read(&path).unwrap();
         let residents = file.residents(&mut Resources::default()).await.unwrap();
-        let weekly: sendoff::script::host::Cron = "0 4 * * MON".parse().unwrap();
+        let weekly: sendoff_script::host::Cron = "0 4 * * MON".parse().unwrap();
         assert_eq!(
             residents[0].schedules[1].1,
             weekly.in_zone("Europe/Oslo").unwrap().make_up(false)

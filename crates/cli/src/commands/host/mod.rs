@@ -17,10 +17,10 @@ use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use sendoff::script::DEFINITIONS;
-use sendoff::script::host::{Host, HostSettings, Outgoing, Resident};
-use sendoff::server::Admin;
-use sendoff::{ErrorKind, Result};
+use sendoff_core::{ErrorKind, Result};
+use sendoff_script::DEFINITIONS;
+use sendoff_script::host::{Host, HostSettings, Outgoing, Resident};
+use sendoff_server::Admin;
 use serde_json::json;
 
 use crate::admin;

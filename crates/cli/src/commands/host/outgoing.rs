@@ -1,12 +1,12 @@
 //! Sends scripts' HTTP requests.
 
 use async_trait::async_trait;
-use sendoff::script::host::Outgoing;
 #[cfg(feature = "webhook")]
-use sendoff::script::host::{HttpRequest, HttpResponse};
+use sendoff_brokers::webhook::{HttpClient, HttpLimits};
+use sendoff_core::{Message, PublishError};
+use sendoff_script::host::Outgoing;
 #[cfg(feature = "webhook")]
-use sendoff::webhook::{HttpClient, HttpLimits};
-use sendoff::{Message, PublishError};
+use sendoff_script::host::{HttpRequest, HttpResponse};
 
 #[derive(Debug, Default)]
 pub(super) struct Http {

@@ -6,12 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sendoff::backend::Options;
-use sendoff::inbox::ConsumerName;
-use sendoff::script::Tenant;
-use sendoff::script::bucket::{Bucket, Folder};
-use sendoff::script::host::{ExternalQueue, Intake, IntakeKind};
-use sendoff::{Error, Result, target_drivers};
+use sendoff_brokers::target_drivers;
+use sendoff_core::backend::Options;
+use sendoff_core::inbox::ConsumerName;
+use sendoff_core::{Error, Result};
+use sendoff_script::Tenant;
+use sendoff_script::bucket::{Bucket, Folder};
+use sendoff_script::host::{ExternalQueue, Intake, IntakeKind};
 use serde::de::{self, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sendoff::Result;
-use sendoff::amazon::{Amazon, AmazonOptions};
-use sendoff::inbox::ConsumerName;
-use sendoff::script::Tenant;
-use sendoff::script::bucket::{Bucket, S3, S3Address};
-use sendoff::script::host::{Intake, IntakeKind, Notified};
-use sendoff::sqs::{SqsAddress, SqsOptions, SqsSubscription};
+use sendoff_amazon::{Amazon, AmazonOptions};
+use sendoff_brokers::sqs::{SqsAddress, SqsOptions, SqsSubscription};
+use sendoff_core::Result;
+use sendoff_core::inbox::ConsumerName;
+use sendoff_script::Tenant;
+use sendoff_script::bucket::{Bucket, S3, S3Address};
+use sendoff_script::host::{Intake, IntakeKind, Notified};
 
 /// The prefix of notification consumers' names; the queue's name follows.
 const CONSUMER: &str = "host-buckets";

@@ -1,6 +1,6 @@
 //! An entry of `[tenant.NAME.schedule]` in `host.toml`.
 
-use sendoff::script::host::Cron;
+use sendoff_script::host::Cron;
 use serde::Deserialize;
 
 #[derive(Debug, Deserialize)]
@@ -14,7 +14,7 @@ pub(super) enum ScheduleEntry {
 }
 
 impl ScheduleEntry {
-    pub(super) fn cron(&self) -> Result<Cron, sendoff::Error> {
+    pub(super) fn cron(&self) -> Result<Cron, sendoff_core::Error> {
         match self {
             Self::Expression(cron) => cron.parse(),
             Self::Table { cron, zone, make_up } => {

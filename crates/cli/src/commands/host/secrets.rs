@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::env::VarError;
 use std::path::Path;
 
-use sendoff::script::{Tenant, check_name};
+use sendoff_script::{Tenant, check_name};
 use serde::Deserialize;
 
 #[derive(Debug, Default, Deserialize)]
@@ -44,7 +44,7 @@ impl Source {
             }
             Self::File(path) => {
                 let path = folder.join(path);
-                let text = sendoff::text::read_file(&path);
+                let text = sendoff_core::text::read_file(&path);
                 let text = text.map_err(|error| format!("cannot be read: {error}"));
                 (text, format!("the file {}", path.display()))
             }

@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 
 use axum::Router;
-use sendoff::Result;
-use sendoff::backend::{Options, Store};
-use sendoff::script::host::Host;
-use sendoff::server::{Admin, Api, Monitor, Tenants};
+use sendoff_core::Result;
+use sendoff_core::backend::{Options, Store};
+use sendoff_script::host::Host;
+use sendoff_server::{Admin, Api, Monitor, Tenants};
 use tokio::net::TcpListener;
 
 use super::file::HostFile;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use sendoff::script::host::Resident;
-use sendoff::script::{Limits, Tenant, check_allowed_host, check_name};
+use sendoff_script::host::Resident;
+use sendoff_script::{Limits, Tenant, check_allowed_host, check_name};
 use serde::Deserialize;
 
 use super::callbacks::Callbacks;
@@ -98,7 +98,7 @@ impl TenantTable {
         }
         let mut watched = BTreeMap::new();
         for (bucket, entry) in &self.buckets {
-            let wrong = |error: sendoff::Error| format!("buckets.{bucket}: {error}");
+            let wrong = |error: sendoff_core::Error| format!("buckets.{bucket}: {error}");
             check_name("bucket", bucket).map_err(wrong)?;
             let opened = resources.open(folder, &mut tenant, bucket, entry).await.map_err(wrong)?;
             watched.extend(opened.map(|folder| (bucket.clone(), folder)));

@@ -7,15 +7,15 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
-use sendoff::barrier::{AckBatch, MemberAnswer};
-use sendoff::script::host::{Sample, Simulation, Simulator};
-use sendoff::script::{LogLine, Ran, Request, describe_request};
-use sendoff::server::json::misread;
-use sendoff::sqlite::{SqliteOptions, SqliteStore};
-use sendoff::step::{BarrierOperation, ItemWrite, Step, StepEnd, StepSnapshot, StepStore};
-use sendoff::store::OutboxAdmin;
-use sendoff::text::{self, escape};
-use sendoff::{Error, ErrorKind, Message, Result};
+use sendoff_core::barrier::{AckBatch, MemberAnswer};
+use sendoff_core::step::{BarrierOperation, ItemWrite, Step, StepEnd, StepSnapshot, StepStore};
+use sendoff_core::store::OutboxAdmin;
+use sendoff_core::text::{self, escape};
+use sendoff_core::{Error, ErrorKind, Message, Result};
+use sendoff_script::host::{Sample, Simulation, Simulator};
+use sendoff_script::{LogLine, Ran, Request, describe_request};
+use sendoff_server::json::misread;
+use sendoff_stores::sqlite::{SqliteOptions, SqliteStore};
 use serde_json::{Value, json};
 
 use super::file::HostFile;

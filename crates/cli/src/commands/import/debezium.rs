@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use sendoff::debezium::{Import, Source};
-use sendoff::text::{self, escape};
-use sendoff::{Error, ErrorKind, Result};
+use sendoff_core::text::{self, escape};
+use sendoff_core::{Error, ErrorKind, Result};
+use sendoff_formats::debezium::{Import, Source};
 use serde_json::json;
 
 use crate::arguments::ImportDebeziumArguments;

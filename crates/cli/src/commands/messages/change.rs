@@ -1,9 +1,9 @@
 //! `sendoff messages retry`, `quarantine`, `discard` and `cancel`: select, confirm, then change.
 
-use sendoff::Error;
-use sendoff::server::operations::messages::{self, Affected, Changed, Selection};
-use sendoff::store::delivery::GiveUp;
-use sendoff::store::{ActionOutcome, MessageAction, Place};
+use sendoff_core::Error;
+use sendoff_core::store::delivery::GiveUp;
+use sendoff_core::store::{ActionOutcome, MessageAction, Place};
+use sendoff_server::operations::messages::{self, Affected, Changed, Selection};
 use serde_json::json;
 
 use crate::arguments::{ChangeArguments, FilterArguments, ResolveArguments};

@@ -1,10 +1,10 @@
 //! `sendoff messages list` and `count`.
 
-use sendoff::Error;
-use sendoff::server::operations::display::{handler_of, own_name, qualified};
-use sendoff::server::operations::messages::{self, Message, MessageQuery, Outcome, SCAN_MAX};
-use sendoff::store::{MessageCounts, Place, Retention};
-use sendoff::time::Timestamp;
+use sendoff_core::Error;
+use sendoff_core::store::{MessageCounts, Place, Retention};
+use sendoff_core::time::Timestamp;
+use sendoff_server::operations::display::{handler_of, own_name, qualified};
+use sendoff_server::operations::messages::{self, Message, MessageQuery, Outcome, SCAN_MAX};
 use serde_json::json;
 
 use crate::arguments::{FilterArguments, ListMessagesArguments};

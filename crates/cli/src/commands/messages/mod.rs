@@ -4,8 +4,8 @@ mod change;
 mod list;
 mod quarantined;
 
-use sendoff::Error;
-use sendoff::store::MessageAction;
+use sendoff_core::Error;
+use sendoff_core::store::MessageAction;
 
 use super::{quarantine, resend, show, tail};
 use crate::arguments::{MessagesCommand, QuarantineCommand};

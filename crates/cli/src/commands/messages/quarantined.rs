@@ -1,7 +1,7 @@
 //! Translates `sendoff messages` for consumers and polled tables, which offer only a quarantine.
 
-use sendoff::server::operations::messages::Selection;
-use sendoff::{Error, Result};
+use sendoff_core::{Error, Result};
+use sendoff_server::operations::messages::Selection;
 
 use crate::arguments::{
     ChangeArguments, FilterArguments, InboxArguments, ListArguments, ListMessagesArguments,

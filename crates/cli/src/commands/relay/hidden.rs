@@ -4,10 +4,10 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use sendoff::external::HiddenRows;
-use sendoff::server::Monitor;
-use sendoff::store::Finding;
-use sendoff::{Error, ErrorKind};
+use sendoff_core::store::Finding;
+use sendoff_core::{Error, ErrorKind};
+use sendoff_server::Monitor;
+use sendoff_stores::HiddenRows;
 use tokio::time::Instant;
 
 use super::origin::Origin;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use sendoff::Error;
-use sendoff::relay::StallDetector;
-use sendoff::server::{Admin, Monitor};
-use sendoff::store::{ClaimStore, Finding};
+use sendoff_core::Error;
+use sendoff_core::relay::StallDetector;
+use sendoff_core::store::{ClaimStore, Finding};
+use sendoff_server::{Admin, Monitor};
 use tokio::task::JoinSet;
 
 use super::runner::Runner;

@@ -3,7 +3,7 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use sendoff::relay::{Progress, Readiness, RelayCounters};
+use sendoff_core::relay::{Progress, Readiness, RelayCounters};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 

@@ -2,12 +2,12 @@
 
 use std::future::Future;
 
-use sendoff::relay::{
+use sendoff_core::relay::{
     Hold, Once, Relay, RelayCounters, RelaySettings, RowLockRelay, RowLockSettings,
 };
-use sendoff::server::RelayHandle;
-use sendoff::store::RelayId;
-use sendoff::{Error, Result};
+use sendoff_core::store::RelayId;
+use sendoff_core::{Error, Result};
+use sendoff_server::RelayHandle;
 
 use super::origin::Origin;
 use crate::configuration::Configuration;

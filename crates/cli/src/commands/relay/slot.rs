@@ -3,8 +3,8 @@
 #[cfg(feature = "postgres")]
 use std::sync::Arc;
 
-use sendoff::external::PreviewRow;
-use sendoff::{Error, Result};
+use sendoff_core::{Error, Result};
+use sendoff_stores::PreviewRow;
 
 use super::origin::Origin;
 use crate::configuration::Configuration;
@@ -14,7 +14,7 @@ use crate::exit::Failure;
 #[derive(Default)]
 pub(super) struct Slot {
     #[cfg(feature = "postgres")]
-    store: Option<Arc<sendoff::postgres::WalStore>>,
+    store: Option<Arc<sendoff_stores::postgres::WalStore>>,
 }
 
 impl Slot {
@@ -29,7 +29,7 @@ impl Slot {
                 let wal = Arc::new(crate::wal::open(configuration)?);
                 // The console also needs the capabilities of the outbox beside the slot.
                 let outbox = Arc::new(crate::wal::outbox(configuration)?);
-                let backend = sendoff::backend::Store::new(wal.clone())
+                let backend = sendoff_core::backend::Store::new(wal.clone())
                     .with_barriers(outbox.clone())
                     .with_doctor(outbox.clone())
                     .with_inbox(outbox.clone())

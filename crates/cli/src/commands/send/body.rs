@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 
-use sendoff::{Error, ErrorKind, Result};
+use sendoff_core::{Error, ErrorKind, Result};
 
 use crate::arguments::SendArguments;
 

@@ -1,7 +1,7 @@
 //! Parses due times, absolute or relative.
 
-use sendoff::time::{Clock, Timestamp};
-use sendoff::{Error, Result};
+use sendoff_core::time::{Clock, Timestamp};
+use sendoff_core::{Error, Result};
 
 use crate::configuration::parse_duration;
 use crate::output::shown;

@@ -2,8 +2,8 @@
 
 use std::io::{self, BufRead, Read};
 
-use sendoff::text::{BYTE_ORDER_MARK, Line, Lines};
-use sendoff::{Error, ErrorKind, Result};
+use sendoff_core::text::{BYTE_ORDER_MARK, Line, Lines};
+use sendoff_core::{Error, ErrorKind, Result};
 
 pub(super) struct LineReader<R> {
     input: Input<R>,

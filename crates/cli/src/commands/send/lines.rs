@@ -5,7 +5,7 @@
 
 use std::io::{self, BufRead};
 
-use sendoff::{Error, ErrorKind, Message, Result};
+use sendoff_core::{Error, ErrorKind, Message, Result};
 use serde_json::json;
 use tokio::sync::mpsc;
 
@@ -154,7 +154,7 @@ fn read_batch(
 
 #[cfg(test)]
 mod tests {
-    use sendoff::{Headers, Outbox};
+    use sendoff_core::{Headers, Outbox};
 
     use super::*;
 

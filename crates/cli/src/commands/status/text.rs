@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use sendoff::external::HiddenRows;
-use sendoff::server::operations::display::qualified;
-use sendoff::server::operations::health::Health;
-use sendoff::server::operations::pauses::shown_kind;
-use sendoff::server::operations::sample::INBOX_COUNT_MAX;
-use sendoff::store::delivery::SubscriberStatus;
-use sendoff::store::{Finding, Holder, Place, SlotStatus, Stall, Stats};
+use sendoff_core::store::delivery::SubscriberStatus;
+use sendoff_core::store::{Finding, Holder, Place, SlotStatus, Stall, Stats};
+use sendoff_server::operations::display::qualified;
+use sendoff_server::operations::health::Health;
+use sendoff_server::operations::pauses::shown_kind;
+use sendoff_server::operations::sample::INBOX_COUNT_MAX;
+use sendoff_stores::HiddenRows;
 
 use super::Status;
 use crate::configuration::duration_text;

@@ -9,7 +9,7 @@ mod sql;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use sendoff::{Error, ErrorKind, Result};
+use sendoff_core::{Error, ErrorKind, Result};
 
 pub(crate) use partner::Partner;
 pub(crate) use reader::{Continuation, Document, StateReader, Upload};

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use rusqlite::{Connection, OpenFlags, OptionalExtension, Transaction};
-use sendoff::Result;
+use sendoff_core::Result;
 
 use super::sender::{add_time, name};
 use super::{SOURCE, ScenarioFolder, TENANT, document, sql};

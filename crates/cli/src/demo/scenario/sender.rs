@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rusqlite::{Connection, OptionalExtension, TransactionBehavior};
-use sendoff::{Outbox, Result, Wake};
+use sendoff_core::{Outbox, Result, Wake};
 use serde_json::json;
 
 use super::{DOCUMENTS, ORDERS, SOURCE, ScenarioFolder, document, sql};

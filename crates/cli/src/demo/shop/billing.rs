@@ -1,9 +1,9 @@
 //! Two handlers that write in their transactions: one bills an order, and one reports sales on a schedule.
 
 use rusqlite::Transaction;
-use sendoff::Message;
-use sendoff::consumer::HandlerError;
-use sendoff::schedule::Tick;
+use sendoff_core::Message;
+use sendoff_core::consumer::HandlerError;
+use sendoff_core::schedule::Tick;
 
 use super::order::Order;
 

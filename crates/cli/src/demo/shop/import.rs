@@ -1,9 +1,9 @@
 //! The import of a price list: a batch with a message for each row. One row fails until the batch is retried.
 
 use rusqlite::Transaction;
-use sendoff::barrier::{Barriers, Continuation};
-use sendoff::consumer::HandlerError;
-use sendoff::{Message, Outbox, Result};
+use sendoff_core::barrier::{Barriers, Continuation};
+use sendoff_core::consumer::HandlerError;
+use sendoff_core::{Message, Outbox, Result};
 use serde::Deserialize;
 use serde_json::json;
 

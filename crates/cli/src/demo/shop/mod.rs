@@ -11,7 +11,7 @@ mod writer;
 
 use std::path::{Path, PathBuf};
 
-use sendoff::{Error, ErrorKind, Result};
+use sendoff_core::{Error, ErrorKind, Result};
 
 pub(crate) use order::{NewOrder, Order};
 pub(crate) use reader::{InOutbox, StateReader, UploadState};

@@ -1,6 +1,6 @@
 //! An order and its message.
 
-use sendoff::{Error, Message, Outbox, Result};
+use sendoff_core::{Error, Message, Outbox, Result};
 use serde::{Deserialize, Serialize};
 
 use super::TOPIC;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use rusqlite::{Connection, OpenFlags};
-use sendoff::Result;
+use sendoff_core::Result;
 
 use super::order::Order;
 use super::writer::read_order;

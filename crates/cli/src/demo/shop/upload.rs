@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use rusqlite::Transaction;
-use sendoff::barrier::{Barriers, MemberName, OnDeadline, Probe};
-use sendoff::server::Signer;
-use sendoff::{Error, Message, Outbox, Result};
+use sendoff_core::barrier::{Barriers, MemberName, OnDeadline, Probe};
+use sendoff_core::{Error, Message, Outbox, Result};
+use sendoff_server::Signer;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -107,7 +107,7 @@ pub(super) fn send(
         .plan(upload.id.as_str())?
         .members(&members)
         .continue_with(DONE)
-        .state(sendoff::barrier::Json::parse(json!({ "documents": documents }).to_string())?)
+        .state(sendoff_core::barrier::Json::parse(json!({ "documents": documents }).to_string())?)
         .deadline(deadline)
         .on_deadline(OnDeadline::Continue)
         .probe(Probe::Sql(sql::probe(&upload.id)))
@@ -121,7 +121,7 @@ pub(super) fn send(
         return Err(Error::invalid(OPERATION, "its barrier was not found"));
     };
     let id = barriers.id(upload.id.as_str())?;
-    let tokens = signer.tokens(&id, &status, &members, sendoff::barrier::LIVES);
+    let tokens = signer.tokens(&id, &status, &members, sendoff_core::barrier::LIVES);
 
     let outbox = Outbox::new(SOURCE_DOCUMENTS);
     let messages: Vec<Message> = (1..=documents)

@@ -5,8 +5,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use rusqlite::{Connection, OptionalExtension, Row, Transaction, TransactionBehavior};
-use sendoff::server::Signer;
-use sendoff::{Error, ErrorKind, Outbox, Result, Wake};
+use sendoff_core::{Error, ErrorKind, Outbox, Result, Wake};
+use sendoff_server::Signer;
 use tokio::sync::{mpsc, oneshot};
 
 use super::order::{NewOrder, Order};
@@ -143,7 +143,7 @@ impl Writer {
             .map_err(failed)?;
         let mut placed = Order {
             number: 0,
-            id: sendoff::Message::builder(SOURCE, super::TOPIC).build()?.id().to_owned(),
+            id: sendoff_core::Message::builder(SOURCE, super::TOPIC).build()?.id().to_owned(),
             customer: order.customer.unwrap_or_default(),
             item: order.item.unwrap_or_default(),
             quantity: order.quantity.unwrap_or_default(),

@@ -1,8 +1,8 @@
 //! Credentials for the demo's barrier routes: a generated token and callback secret, stored in the
 //! data directory, and any that are configured.
 
-use sendoff::Result;
-use sendoff::server::{Api, Signer};
+use sendoff_core::Result;
+use sendoff_server::{Api, Signer};
 
 use crate::configuration::{Configuration, settings};
 use crate::demo::shop::DataFolder;

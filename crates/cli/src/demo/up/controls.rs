@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
-use sendoff::backend::Store;
-use sendoff::file::FilePublisher;
-use sendoff::publisher::{RunLimits, RunResult};
-use sendoff::server::DemoControls;
-use sendoff::store::OutboxAdmin;
-use sendoff::{Error, Message, PublishError, Publisher, Result};
+use sendoff_brokers::file::FilePublisher;
+use sendoff_core::backend::Store;
+use sendoff_core::publisher::{RunLimits, RunResult};
+use sendoff_core::store::OutboxAdmin;
+use sendoff_core::{Error, Message, PublishError, Publisher, Result};
+use sendoff_server::DemoControls;
 
 use super::metrics::Metrics;
 use crate::demo::shop::NewUpload;

@@ -10,7 +10,7 @@ use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use sendoff::{Error, ErrorKind};
+use sendoff_core::{Error, ErrorKind};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -179,7 +179,7 @@ async fn find(State(app): State<App>, Path(id): Path<String>) -> Result<Response
 
 async fn not_found(uri: Uri) -> Response {
     if uri.path().starts_with("/v1/") {
-        return sendoff::server::not_found().await;
+        return sendoff_server::not_found().await;
     }
     Refusal::new(StatusCode::NOT_FOUND, "not_found", "no such route; GET / lists the URLs")
         .into_response()

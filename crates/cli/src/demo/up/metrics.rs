@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use sendoff::barrier::{BarrierAdmin, BarrierId, Status};
-use sendoff::server::Signer;
-use sendoff::sqlite::SqliteStore;
-use sendoff::store::{MessageStatus, OutboxAdmin, Stats};
-use sendoff::{Error, ErrorKind, Result};
+use sendoff_core::barrier::{BarrierAdmin, BarrierId, Status};
+use sendoff_core::store::{MessageStatus, OutboxAdmin, Stats};
+use sendoff_core::{Error, ErrorKind, Result};
+use sendoff_server::Signer;
+use sendoff_stores::sqlite::SqliteStore;
 use serde::Serialize;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 

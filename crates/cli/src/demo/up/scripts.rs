@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use sendoff::script::host::TenantStats;
-use sendoff::{Result, Wake};
+use sendoff_core::{Result, Wake};
+use sendoff_script::host::TenantStats;
 use tokio::task::JoinHandle;
 
 use super::failure_log::FailureLog;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use sendoff::backend::Store;
-use sendoff::consumer::HandlerError;
-use sendoff::relay::Readiness;
-use sendoff::schedule::Schedule;
-use sendoff::sqlite::steps_by_rusqlite;
-use sendoff::worker::{Delivery, Subscriber};
-use sendoff::{Result, Worker};
+use sendoff_core::backend::Store;
+use sendoff_core::consumer::HandlerError;
+use sendoff_core::relay::Readiness;
+use sendoff_core::schedule::Schedule;
+use sendoff_core::worker::{Delivery, Subscriber};
+use sendoff_core::{Result, Worker};
+use sendoff_stores::sqlite::steps_by_rusqlite;
 use tokio::time::sleep;
 
 use crate::demo::shop::{TOPIC, billing, import};

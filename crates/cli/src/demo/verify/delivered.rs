@@ -6,7 +6,7 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use sendoff::{Error, ErrorKind, Result};
+use sendoff_core::{Error, ErrorKind, Result};
 use serde::Deserialize;
 
 /// One line of the file.

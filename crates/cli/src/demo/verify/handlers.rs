@@ -1,6 +1,6 @@
 //! Checks that the handlers' writes were applied once: invoices, scheduled reports, and imports.
 
-use sendoff::Result;
+use sendoff_core::Result;
 use serde::{Serialize, Serializer};
 
 use crate::demo::shop::StateReader;

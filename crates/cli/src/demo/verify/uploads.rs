@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use sendoff::barrier::Continuation;
+use sendoff_core::barrier::Continuation;
 use serde::Serialize;
 
 use super::delivered::Delivery;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::process::Signal;
-use sendoff::amazon::{Amazon, AmazonOptions, Credentials};
+use sendoff_amazon::{Amazon, AmazonOptions, Credentials};
 use sendoff_conformance::servers::{self, Nats, Redis, free_port};
 
 use super::barrier_consume::stop;

@@ -3,9 +3,9 @@
 use std::process::Command;
 
 use aws_sdk_sqs::types::MessageAttributeValue;
-use sendoff::Message;
-use sendoff::message::{BrokerRecord, Headers};
 use sendoff_conformance::servers::{self, Nats, Redis};
+use sendoff_core::Message;
+use sendoff_core::message::{BrokerRecord, Headers};
 use serde_json::{Value, json};
 
 use super::app::App;

@@ -60,8 +60,8 @@ fn urls_and_option_files_connect_as_the_client_does() {
 
 #[test]
 fn a_statement_that_timed_out_is_ended_and_a_demoted_primary_is_left() {
-    use sendoff::mysql::{MySqlOptions, MySqlStore};
-    use sendoff::store::{OutboxAdmin, OutboxStore};
+    use sendoff_core::store::{OutboxAdmin, OutboxStore};
+    use sendoff_stores::mysql::{MySqlOptions, MySqlStore};
 
     let servers = [MySql::start().unwrap(), MySql::start().unwrap()];
     let folder = Folder::new();
@@ -90,7 +90,7 @@ fn a_statement_that_timed_out_is_ended_and_a_demoted_primary_is_left() {
     );
     is_idle().unwrap();
     set(old, "SET GLOBAL read_only = ON");
-    wait_until(&|| is_idle().is_err_and(|error| error.kind() == sendoff::ErrorKind::ReadOnly));
+    wait_until(&|| is_idle().is_err_and(|error| error.kind() == sendoff_core::ErrorKind::ReadOnly));
     set(new, "SET GLOBAL read_only = OFF");
     wait_until(&|| {
         runtime.block_on(OutboxStore::backlog(&store, 9)).is_ok_and(|found| found.due == 1)
@@ -99,7 +99,10 @@ fn a_statement_that_timed_out_is_ended_and_a_demoted_primary_is_left() {
     let slow = "DROP TABLE sendoff_schema_version; CREATE VIEW sendoff_schema_version AS
         SELECT BENCHMARK(1000000000000, CRC32(RAND())) AS version, '' AS checksum, 1 AS usable_from";
     set(new, slow);
-    assert_eq!(runtime.block_on(store.schema()).unwrap_err().kind(), sendoff::ErrorKind::Timeout);
+    assert_eq!(
+        runtime.block_on(store.schema()).unwrap_err().kind(),
+        sendoff_core::ErrorKind::Timeout
+    );
     let running = "SELECT COUNT(*) FROM information_schema.processlist
         WHERE info LIKE '%sendoff_schema_version%' AND id <> CONNECTION_ID()";
     wait_until(&|| new.execute("shop", running).unwrap().trim() == "0");

@@ -96,9 +96,8 @@ pub(super) async fn end<M: Members>(
             reason: Some(reason),
         };
         let headers = m.continuation_headers(header.no).await?;
-        let message = continuation
-            .message_with_headers(&header.incarnation, topic, headers)
-            .map_err(M::unexpected)?;
+        let message =
+            continuation.message(&header.incarnation, topic, headers).map_err(M::unexpected)?;
         m.send(&message).await?;
         header.continuation_id = Some(message.id().to_owned());
     }

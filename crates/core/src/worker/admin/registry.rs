@@ -16,21 +16,13 @@ pub async fn subscribers(store: &Store) -> Result<Subscribers> {
     copies::all_subscribers(store).await
 }
 
-/// Stops making deliveries for a subscriber, and returns whether it existed. Its waiting deliveries
-/// stay, and a worker that runs it registers it again. [`Subscribers::RELAYS`] stands for all targets.
+/// Stops making deliveries for a subscriber, and returns whether it existed and what became of the
+/// members of batches. Its waiting deliveries stay, and a worker that runs it registers it again.
+/// [`Subscribers::RELAYS`] stands for all targets.
 ///
 /// # Errors
 /// As for [`subscribers`].
-pub async fn remove_subscriber(store: &Store, name: &str) -> Result<bool> {
-    Ok(remove_subscriber_with(store, name, Removal::Fail).await?.0)
-}
-
-/// Like [`remove_subscriber`], and also says what became of the members of batches.
-///
-/// # Errors
-/// As for [`subscribers`].
-#[doc(hidden)]
-pub async fn remove_subscriber_with(
+pub async fn remove_subscriber(
     store: &Store,
     name: &str,
     removal: Removal,

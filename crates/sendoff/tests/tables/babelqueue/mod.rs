@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use sendoff::ErrorKind;
 use sendoff::babelqueue::Envelope;
 use sendoff::babelqueue::outbox::{
     EnvelopeRows, Outbox, OutboxRecord, OutboxRelay, OutboxRelayCounters, OutboxStore,
@@ -18,10 +19,10 @@ use sendoff::babelqueue::outbox::{
 use sendoff::json::Json;
 use sendoff::memory::{Act, MemoryPublisher, On};
 use sendoff::postgres::PostgresEnvelopes;
-use sendoff::publisher::PublishError;
 use sendoff::relay::RowLockRelay;
 use sendoff::sqlite::SqliteEnvelopes;
-use sendoff::{ErrorKind, Layout};
+use sendoff_core::publisher::PublishError;
+use sendoff_stores::Layout;
 
 use crate::tables::fixture::{Database, Table};
 use crate::tables::running::settings;

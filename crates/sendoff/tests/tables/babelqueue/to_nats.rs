@@ -7,8 +7,8 @@ use sendoff::json::Json;
 use sendoff::nats::{NatsOptions, NatsPublisher};
 use sendoff::relay::{OnceEnd, RowLockRelay};
 use sendoff::sqlite::SqliteEnvelopes;
-use sendoff::{Layout, TableQuery};
 use sendoff_conformance::servers::Nats;
+use sendoff_stores::{Layout, TableQuery};
 
 use crate::tables::fixture::{Database, Table};
 use crate::tables::running::settings;
@@ -77,6 +77,7 @@ async fn babelqueue_on_sqlite_arrives_in_jetstream_byte_for_byte_with_its_projec
     assert!(header(0, "Nats-Msg-Id").contains("php-1"));
 
     let Table::Sqlite(engine) = &table else { unreachable!() };
-    let failing = sendoff::TableAdmin::table_rows(engine.as_ref(), &TableQuery::Failing(10)).await;
+    let failing =
+        sendoff_stores::TableAdmin::table_rows(engine.as_ref(), &TableQuery::Failing(10)).await;
     assert_eq!(failing.unwrap(), []);
 }

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use sendoff::external::{Mapping, TableId};
+use sendoff::external::Mapping;
 use sendoff::memory::{Act, MemoryPublisher, On};
-use sendoff::publisher::PublishError;
 use sendoff::relay::{Hold, OnceEnd, RowLockRelay, RowLockSettings};
+use sendoff_core::publisher::PublishError;
+use sendoff_stores::TableId;
 
 use super::{Db, drain, events, rows, some, with_status};
 use crate::tables::fixture::TIMEOUT;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use sendoff::external::{HiddenRows, Mapping};
+use sendoff::external::Mapping;
+use sendoff_stores::HiddenRows;
 
 use super::{Db, Outbox, drain, events, rows, some, with_status};
 

@@ -27,12 +27,14 @@ mod unmarkable;
 
 use std::sync::Arc;
 
-use sendoff::external::{ExternalTable, Layout, Mapping, Rules, StatusWords};
+use sendoff::external::{Layout, Mapping, Rules, StatusWords};
 use sendoff::memory::MemoryPublisher;
 use sendoff::mysql::{MySqlEngine, MySqlOptions};
 use sendoff::relay::{RowLockRelay, RowLockSettings};
-use sendoff::store::{Grade, MessageRows};
+use sendoff::store::Grade;
 use sendoff_conformance::servers::{fresh_mysql_database, mysql_execute};
+use sendoff_core::store::MessageRows;
+use sendoff_stores::ExternalTable;
 
 use crate::tables::fixture::{Database, TIMEOUT, Table};
 use crate::tables::running::settings;

@@ -1,6 +1,7 @@
 //! Which rows are read, and how they become messages.
 
-use sendoff::external::{Mapping, TableQuery};
+use sendoff::external::Mapping;
+use sendoff_stores::TableQuery;
 
 use super::{Db, Dialect, drain, events, rows, some};
 

@@ -133,7 +133,5 @@ pub(super) fn continuation(header: &Header) -> Result<Option<Message>> {
     let Some(topic) = topic else { return Ok(None) };
     let (tenant, barrier) = (id.tenant().to_owned(), id.id().to_owned());
     let continuation = Continuation { tenant, barrier, epoch: *epoch, reason: *reason };
-    continuation
-        .message_with_headers(incarnation, topic, header.continuation_headers.clone())
-        .map(Some)
+    continuation.message(incarnation, topic, header.continuation_headers.clone()).map(Some)
 }

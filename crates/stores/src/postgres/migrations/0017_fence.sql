@@ -61,6 +61,7 @@ BEGIN
     END IF;
 END $$;
 DROP FUNCTION IF EXISTS sendoff.outbox_has_copies();
+COMMENT ON FUNCTION sendoff.outbox_has_unconverted_copies() IS 'Whether a worker must still convert what 0.1.3 stored';
 
 -- An old worker no longer finds its row under its id, and cannot insert one without a version.
 -- Its lease then runs out, as after a crash.

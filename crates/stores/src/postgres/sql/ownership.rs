@@ -1,7 +1,7 @@
 //! SQL that tells Sendoff's objects from the application's, which may share the schema, and keeps
 //! them private.
 
-use crate::postgres::migrations::{FUNCTIONS, MIGRATIONS, RELATIONS, VERSION};
+use crate::postgres::migrations::{self, DROPPED_FUNCTIONS, DROPPED_RELATIONS, RELATIONS, VERSION};
 use crate::postgres::schema_name::SchemaName;
 use crate::postgres::sql::migration_lock;
 
@@ -46,13 +46,8 @@ macro_rules! owner_functions {
 
 /// The functions up to a version, so that its printed SQL stays the same in later releases.
 pub(in crate::postgres) fn functions(version: u32) -> Vec<&'static str> {
-    let exists = |function: &&str| {
-        let head = format!("FUNCTION sendoff.{}(", function.split('(').next().unwrap_or_default());
-        version == VERSION
-            || MIGRATIONS.iter().any(|(since, text)| *since <= version && text.contains(&head))
-    };
     // The host role's grants create `index_roots`.
-    FUNCTIONS.iter().copied().filter(exists).chain(["index_roots()"]).collect()
+    migrations::functions(version).into_iter().chain(["index_roots()"]).collect()
 }
 
 fn array(names: &[&str]) -> String {
@@ -117,7 +112,11 @@ BEGIN
     END IF;
 END $$"
     );
-    with_names(template, VERSION)
+
+    // The first migrations also create the objects that a later one drops.
+    template
+        .replace("$relations", &array(&[RELATIONS, DROPPED_RELATIONS].concat()))
+        .replace("$functions", &array(&[&functions(VERSION), DROPPED_FUNCTIONS].concat()))
 }
 
 /// The privileges on relations $1, functions $2 and the schema that are too wide, as they would

@@ -59,6 +59,7 @@ impl PostgresStore {
     ///
     /// # Errors
     /// Database errors.
+    #[doc(hidden)]
     pub async fn emit_slot(&self) -> Result<Option<SlotStatus>> {
         let mut slots = registered(&self.checks).await?.into_iter();
         Ok(slots.find(|slot| slot.table_id == NO_TABLE).map(|slot| slot.status))

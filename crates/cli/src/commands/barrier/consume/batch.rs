@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use sendoff::barrier::{AckBatch, BarrierAdmin, MemberAnswer};
-use sendoff::{Error, ErrorKind, Result};
+use sendoff_core::barrier::{AckBatch, BarrierAdmin, MemberAnswer};
+use sendoff_core::{Error, ErrorKind, Result};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 

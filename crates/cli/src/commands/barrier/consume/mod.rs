@@ -9,10 +9,11 @@ mod request;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use sendoff::barrier::{MemberAnswer, RefusalCode};
-use sendoff::consumer::{ConsumerSettings, Handled, HandlerError, KeyOrder, Step, StepError};
-use sendoff::inbox::ConsumerName;
-use sendoff::{Consumer, Error, ErrorKind, Message, target_drivers};
+use sendoff_brokers::target_drivers;
+use sendoff_core::barrier::{MemberAnswer, RefusalCode};
+use sendoff_core::consumer::{ConsumerSettings, Handled, HandlerError, KeyOrder, Step, StepError};
+use sendoff_core::inbox::ConsumerName;
+use sendoff_core::{Consumer, Error, ErrorKind, Message};
 use serde_json::json;
 
 use super::ack::OPERATION;
@@ -99,7 +100,7 @@ impl Step for AckStep {
     async fn handle(&self, _: &ConsumerName, message: &Message) -> Result<Handled, StepError> {
         // Operators need the barrier's id, which a consumer would remove from an error of another type.
         let quarantine = |why: String| {
-            StepError::Handler(HandlerError::permanent(sendoff::PublishError::permanent(why)))
+            StepError::Handler(HandlerError::permanent(sendoff_core::PublishError::permanent(why)))
         };
         let request = Request::parse(&self.tenant, message.body()).map_err(quarantine)?;
         let refusal = match self.batcher.apply(request).await.map_err(StepError::Store)? {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use sendoff::barrier::{Ack, BarrierId};
-use sendoff::server::json::{Acknowledgement, misread};
+use sendoff_core::barrier::{Ack, BarrierId};
+use sendoff_server::json::{Acknowledgement, misread};
 use serde::Deserialize;
 use serde::de::IntoDeserializer;
 use serde_json::value::RawValue;

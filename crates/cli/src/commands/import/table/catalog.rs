@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use sendoff::store::{Cell, ExternalRow};
-use sendoff::{Error, ErrorKind, ValueKind};
+use sendoff_core::store::{Cell, ExternalRow};
+use sendoff_core::{Error, ErrorKind};
+use sendoff_stores::ValueKind;
 
 use super::checks::{allowed_values, without_backslashes};
 use super::column::{Column, SECOND, day, instant};

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sendoff::time::Timestamp;
-use sendoff::{TimeFormat, ValueKind};
+use sendoff_core::time::Timestamp;
+use sendoff_stores::{TimeFormat, ValueKind};
 use serde_json::{Map, Value};
 
 /// In the unit of [`instant`].

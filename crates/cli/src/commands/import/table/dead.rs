@@ -1,6 +1,6 @@
 //! Keeps the rows that the old relay gave up on out of the new one's quarantine.
 
-use sendoff::Error;
+use sendoff_core::Error;
 
 use super::draft::{DeadRows, Proposal};
 use super::survey::Survey;

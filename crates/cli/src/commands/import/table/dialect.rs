@@ -1,6 +1,6 @@
 //! The SQL that differs between databases.
 
-use sendoff::ValueKind;
+use sendoff_stores::ValueKind;
 
 use super::column::Column;
 

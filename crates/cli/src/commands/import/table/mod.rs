@@ -16,9 +16,10 @@ mod survey;
 
 use std::collections::BTreeMap;
 
-use sendoff::store::Finding;
-use sendoff::text::escape;
-use sendoff::{Error, ErrorKind, Layout, ValueKind};
+use sendoff_core::store::Finding;
+use sendoff_core::text::escape;
+use sendoff_core::{Error, ErrorKind};
+use sendoff_stores::{Layout, ValueKind};
 use serde_json::json;
 
 use crate::arguments::ImportTableArguments;
@@ -142,7 +143,9 @@ async fn try_out(
         table.backend.preview(ROWS_TRIED).await
     };
     let rows = checked.await.map_err(|error| match error.retry() {
-        sendoff::error::Retry::Never => error.advice("correct the layout with --set KEY=VALUE"),
+        sendoff_core::error::Retry::Never => {
+            error.advice("correct the layout with --set KEY=VALUE")
+        }
         _ => error,
     })?;
     table.backend.check_relaying().await.map_err(|error| match error.what_next() {

@@ -1,6 +1,6 @@
 //! Writes a proposal as a commented `sendoff.toml`.
 
-use sendoff::text::{escape, is_unprintable};
+use sendoff_core::text::{escape, is_unprintable};
 
 use super::draft::Proposal;
 use super::survey::Survey;

@@ -3,11 +3,11 @@
 mod report;
 mod routing;
 
-use sendoff::external::PreviewRow;
-use sendoff::lane::Lane;
-use sendoff::relay::Hold;
-use sendoff::store::{Content, FetchRequest, LaneCursor, PauseScope, Reading, Retention};
-use sendoff::{Error, Message};
+use sendoff_core::lane::Lane;
+use sendoff_core::relay::Hold;
+use sendoff_core::store::{Content, FetchRequest, LaneCursor, PauseScope, Reading, Retention};
+use sendoff_core::{Error, Message};
+use sendoff_stores::PreviewRow;
 
 use super::origin::Origin;
 use super::runner::Settings;
@@ -107,7 +107,7 @@ async fn of_outbox(store: &Store, settings: &Settings, limit: u32) -> Result<Upc
     let mut fetched = store.outbox().look(&request).await?.rows;
     fetched.sort_by_key(|row| row.seq);
 
-    let qualifier = sendoff::relay::Qualifier::of(&*store.outbox()).await?;
+    let qualifier = sendoff_core::relay::Qualifier::of(&*store.outbox()).await?;
     let rows = fetched.into_iter().filter_map(|row| match row.content {
         Content::Message(message) => {
             Some((row.seq.to_string(), Ok(Message::clone(&qualifier.qualified(row.seq, &message)))))

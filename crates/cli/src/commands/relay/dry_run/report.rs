@@ -2,9 +2,9 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use sendoff::Message;
-use sendoff::relay::TARGET_DEFAULT;
-use sendoff::text::escape;
+use sendoff_core::Message;
+use sendoff_core::relay::TARGET_DEFAULT;
+use sendoff_core::text::escape;
 use serde::Serialize;
 use serde_json::{Value, json};
 

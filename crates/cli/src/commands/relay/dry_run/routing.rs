@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use sendoff::message::TopicPattern;
-use sendoff::publisher::Publisher;
-use sendoff::relay::TARGET_DEFAULT;
-use sendoff::{Error, Message, target_drivers};
+use sendoff_brokers::target_drivers;
+use sendoff_core::message::TopicPattern;
+use sendoff_core::publisher::Publisher;
+use sendoff_core::relay::TARGET_DEFAULT;
+use sendoff_core::{Error, Message};
 
 use crate::configuration::{Configuration, Origin, settings};
 use crate::target::conflicting_targets;

@@ -1,6 +1,6 @@
 //! Guesses which columns hold a row back until a time.
 
-use sendoff::ValueKind;
+use sendoff_stores::ValueKind;
 
 use super::super::column::{Column, SECOND, day, instant, is_blank};
 use super::super::dialect::{Dialect, setting_name};

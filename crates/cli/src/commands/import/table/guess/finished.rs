@@ -1,6 +1,6 @@
 //! Leaves out the rows that the application has finished with, which would raise alerts for ever.
 
-use sendoff::ValueKind;
+use sendoff_stores::ValueKind;
 
 use super::super::checks::excludes;
 use super::super::column::{Column, day};

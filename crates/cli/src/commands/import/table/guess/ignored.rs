@@ -1,6 +1,6 @@
 //! Accounts for the columns that decide nothing in the layout, but may have for the old relay.
 
-use sendoff::ValueKind;
+use sendoff_stores::ValueKind;
 
 use super::super::column::{Column, instant};
 use super::super::dialect::setting_name;

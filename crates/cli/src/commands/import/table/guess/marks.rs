@@ -1,6 +1,6 @@
 //! Guesses which rows are the relay's, and which columns record what happened to them.
 
-use sendoff::{TimeFormat, ValueKind};
+use sendoff_stores::{TimeFormat, ValueKind};
 
 use super::super::column::Column;
 use super::super::dialect::{Dialect, setting_name};

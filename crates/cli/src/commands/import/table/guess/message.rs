@@ -1,6 +1,6 @@
 //! Guesses which columns make up the message.
 
-use sendoff::ValueKind;
+use sendoff_stores::ValueKind;
 use serde_json::{Map, Value};
 
 use super::super::column::Column;

@@ -16,7 +16,7 @@ mod words;
 
 use std::collections::BTreeMap;
 
-use sendoff::{Layout, TimeFormat, ValueKind};
+use sendoff_stores::{Layout, TimeFormat, ValueKind};
 
 use super::column::{Column, day, instant, is_blank};
 use super::dialect::{Dialect, setting_name};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use sendoff::ValueKind;
+use sendoff_stores::ValueKind;
 
 use super::super::column::{Column, SECOND, instant};
 use super::super::dialect::{Dialect, setting_name};

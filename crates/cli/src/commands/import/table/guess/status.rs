@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use sendoff::ValueKind;
+use sendoff_stores::ValueKind;
 
 use super::super::checks::{allowed_values, excludes};
 use super::super::column::{Column, day};

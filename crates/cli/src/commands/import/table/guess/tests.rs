@@ -1,6 +1,6 @@
 //! Guesses on described tables. `tests/program/tables` runs real ones.
 
-use sendoff::ValueKind;
+use sendoff_stores::ValueKind;
 
 use super::super::column::{Column, instant};
 use super::super::dialect::Dialect;
