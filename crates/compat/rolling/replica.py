@@ -43,7 +43,7 @@ def send(url: str) -> None:
         for topic in ("orders.placed", "events.placed"):
             sendoff.send(db, topic, id=f"{topic}-{number}", key=f"customer-{number % 7}", json=number)
         db.commit()
-        time.sleep(0.01)
+        time.sleep(0.04)
 
 
 def work(url: str, name: str) -> None:

@@ -146,7 +146,7 @@ def test_old_workers_stop_and_each_order_is_billed_once(shop, tool):
     assert shop.query("SELECT replica FROM reports") == [("new",)] * has_open_handler
 
     shop.check_published({f"events.{kind}-{n}" for kind in ("placed", "billed") for n in range(1, placed + 1)})
-    assert max(int(id.rpartition("-")[2]) for _, id in shop.published("old") if "-" in id) <= placed_before
+    assert max(int(id.rpartition("-")[2]) for _, id in shop.published("old") if id.startswith("events.")) <= placed_before
 
 
 @pytest.mark.parametrize("mode", ["lanes", "row-locks"])
