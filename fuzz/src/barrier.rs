@@ -24,7 +24,7 @@ fn continuation(data: &[u8]) {
     };
     let body = serde_json::to_vec(&continuation).unwrap_or_default();
     assert_eq!(Continuation::parse(&body).ok().as_ref(), Some(&continuation));
-    if let Ok(message) = continuation.message("incarnation", "done") {
+    if let Ok(message) = continuation.message("incarnation", "done", sendoff_core::Headers::new()) {
         assert_eq!(Continuation::parse(message.body()).ok().as_ref(), Some(&continuation));
     }
 }

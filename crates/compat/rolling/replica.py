@@ -1,6 +1,6 @@
 """One replica of a shop, written for the manual of 0.1.7. It runs with the client of any release.
 
-Arguments: the store's URL, the replica's name, and what to do: `send`, `work` or `migrate`.
+Arguments: the store's URL, the replica's name, and what to do: `send`, `work`, `export` or `migrate`.
 """
 
 import itertools
@@ -61,6 +61,23 @@ def work(url: str, name: str) -> None:
         while not Path("migrated").exists():
             time.sleep(0.05)
 
+    serve(worker)
+
+
+def export(url: str) -> None:
+    """Runs handlers whose transactions stay open for a second or so after they have sent a message."""
+    worker = sendoff.Worker(lambda: connect(url), store=url, concurrency=10)
+
+    @worker.subscribe("exports", "exports.wanted")
+    def write_file(tx: Any, message: sendoff.Message) -> None:
+        tx.cursor().execute("INSERT INTO reports VALUES ('export')")
+        sendoff.send(tx, "exports.written")
+        time.sleep(0.7 + message.json() % 10 / 10)
+
+    serve(worker)
+
+
+def serve(worker: sendoff.Worker) -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     with worker:
         signal.pause()
@@ -75,4 +92,7 @@ def migrate(url: str) -> None:
 
 if __name__ == "__main__":
     store, replica, action = sys.argv[1:]
-    {"send": lambda: send(store), "work": lambda: work(store, replica), "migrate": lambda: migrate(store)}[action]()
+    if action == "work":
+        work(store, replica)
+    else:
+        {"send": send, "export": export, "migrate": migrate}[action](store)

@@ -50,9 +50,11 @@ class Shop:
     def command(self, release, *arguments):
         return [BINARIES[release], *arguments, "--store", self.url]
 
-    def run(self, release, *arguments):
+    def run(self, release, *arguments, lines=None):
         command = self.command(release, *arguments)
-        return subprocess.run(command, cwd=self.folder, capture_output=True, text=True, timeout=120, check=False)
+        return subprocess.run(
+            command, cwd=self.folder, input=lines, capture_output=True, text=True, timeout=120, check=False
+        )
 
     def start(self, release, command):
         environment = {"PATH": os.environ["PATH"], "PYTHONPATH": CLIENTS[release], "SENDOFF_BINARY": BINARIES[release]}
@@ -167,3 +169,18 @@ def test_an_old_relay_publishes_nothing_that_is_sent_later(shop, mode):
 
     assert shop.published("old") == published_by_old
     assert max(int(id.rpartition("-")[2]) for _, id in published_by_old) <= placed_before < placed
+
+
+@pytest.mark.parametrize("shop", ["postgres", "mysql"], indirect=True)
+def test_handlers_that_always_overlap_do_not_starve_the_migration(shop):
+    for _ in range(3):
+        shop.replica("old", "export")
+    until(lambda: "exports" in shop.run("old", "subscribers").stdout)
+
+    backlog = 3000
+    numbers = "".join(f"{number}\n" for number in range(backlog))
+    shop.run("old", "send", "--topic", "exports.wanted", "--lines", lines=numbers).check_returncode()
+    until(lambda: shop.count("reports") > 30)
+
+    shop.migrate("command")
+    assert shop.count("reports") < backlog / 2

@@ -255,7 +255,7 @@ mod tests {
             epoch: 2,
             reason: Some(Reason::Deadline),
         };
-        let message = continuation.message("i", "done", Headers::new()).unwrap();
+        let message = continuation.message("i", "done", crate::Headers::new()).unwrap();
         assert_eq!(Continuation::parse(message.body()).unwrap(), continuation);
         assert_eq!(message.headers().get(Continuation::HEADER_BARRIER), Some("b"));
         assert_eq!(Continuation::parse(br#"{"barrier":"b"}"#).unwrap().epoch, 1);
