@@ -24,86 +24,64 @@ DECLARE caller_strings text := current_setting('standard_conforming_strings'); B
 SET LOCAL standard_conforming_strings = on;
 -- The fence, which stops the relays and workers of 0.1.x that are still running.
 --
--- They check the schema's version only when they connect, so each of their statements must fail by
--- itself. Senders use none of the objects that change here.
+-- They check the schema's version only when they connect, so their statements must fail by themselves.
+-- No table or column is renamed, because a data-only dump of an earlier release must still load. The outbox
+-- is not locked, because busy handlers and senders would never leave it free.
 --
 -- A repair repeats the earlier migrations, which bring back some old objects. Those are dropped again.
 
--- The outbox comes first, because a handler may send a message and only then check its claim.
-LOCK TABLE sendoff.outbox, sendoff.outbox_delivery, sendoff.outbox_worker, sendoff.lane, sendoff.relay;
-
--- Every fetch and every settlement names this column.
+-- A relay publishes only while its lease lasts, and cannot renew that while a migration runs. So wait
+-- until the old leases have ended, unless an earlier migration in this transaction keeps senders waiting.
 DO $$
 BEGIN
-    IF EXISTS (SELECT FROM pg_catalog.pg_attribute WHERE attrelid = to_regclass('sendoff.outbox') AND attname = 'holds_key') THEN
-        ALTER TABLE sendoff.outbox DROP COLUMN IF EXISTS holds;
-    ELSE
-        ALTER TABLE sendoff.outbox RENAME COLUMN holds TO holds_key;
-    END IF;
+    PERFORM pg_sleep(least(extract(epoch FROM max(r.lease_until) - clock_timestamp()), 60))
+       FROM sendoff.relay r
+      WHERE r.version LIKE '0.1.%' AND r.lease_until > clock_timestamp()
+        AND NOT EXISTS (SELECT FROM pg_catalog.pg_locks l
+                         WHERE l.pid = pg_backend_pid() AND l.relation = to_regclass('sendoff.outbox')
+                           AND l.mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock'))
+     HAVING count(*) > 0;
 END $$;
 
--- A repair would have built a missing index on the column that was dropped above.
-CREATE INDEX IF NOT EXISTS outbox_holders ON sendoff.outbox (lane, key, seq)
-    WHERE coalesce(retry_at, quarantined_at) IS NOT NULL AND holds_key;
-CREATE INDEX IF NOT EXISTS outbox_stop ON sendoff.outbox (seq)
-    WHERE retry_at IS NOT NULL AND quarantined_at IS NULL AND NOT held AND holds_key;
-
--- Only the column's name has changed in this function.
-CREATE OR REPLACE FUNCTION sendoff.lanes_assign(rows_max bigint) RETURNS integer
-    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+CREATE OR REPLACE FUNCTION sendoff.outbox_refuse_old_program() RETURNS trigger
+    LANGUAGE plpgsql
 AS $$
-DECLARE
-    seqs bigint[] := ARRAY(SELECT seq FROM sendoff.outbox WHERE lane < 0 ORDER BY seq LIMIT rows_max FOR NO KEY UPDATE);
 BEGIN
-    UPDATE sendoff.outbox
-       SET quarantined_at = now(), quarantine_reason = 'undecodable', holds_key = false,
-           last_error = 'its id, source, topic or key was empty or too long, and has been changed to fit',
-           id = CASE WHEN octet_length(id) BETWEEN 1 AND 255 THEN id ELSE left(id, 60) || '...' END,
-           source = CASE WHEN octet_length(source) BETWEEN 1 AND 255 THEN source ELSE left(source, 60) || '...' END,
-           topic = CASE WHEN octet_length(topic) BETWEEN 1 AND 255 THEN topic ELSE left(topic, 60) || '...' END,
-           key = CASE WHEN octet_length(key) <= 1024 THEN key ELSE left(key, 250) || '...' END
-     WHERE seq = ANY (seqs) AND (greatest(octet_length(id), octet_length(source), octet_length(topic)) > 255
-           OR least(id, source, topic) = '' OR octet_length(key) > 1024);
-    UPDATE sendoff.outbox SET lane = get_byte(decode(md5(coalesce(key, id)), 'hex'), 3) & 63 WHERE seq = ANY (seqs);
-    RETURN cardinality(seqs);
+    -- A restore may load the rows of old programs.
+    IF pg_catalog.current_query() ~* '^[[:space:]]*COPY[[:space:]]' THEN
+        RETURN NULL;
+    END IF;
+    RAISE 'the schema was migrated, so relays and workers need Sendoff 0.2.0 or later';
 END
 $$;
 
--- Every renewal of a lease names this column.
-DO $$
-BEGIN
-    IF EXISTS (SELECT FROM pg_catalog.pg_attribute WHERE attrelid = to_regclass('sendoff.lane') AND attname = 'floor') THEN
-        ALTER TABLE sendoff.lane RENAME COLUMN floor TO low_watermark;
-    END IF;
-END $$;
+DROP TRIGGER IF EXISTS outbox_refuse_old_relay ON sendoff.relay;
+DROP FUNCTION IF EXISTS sendoff.outbox_refuse_old_relay();
+CREATE OR REPLACE TRIGGER outbox_refuse_old_program AFTER INSERT OR UPDATE ON sendoff.relay FOR EACH ROW
+    WHEN (NEW.version LIKE '0.1.%') EXECUTE FUNCTION sendoff.outbox_refuse_old_program();
 
--- Every claim of a row-lock relay calls this function.
+-- Only the id of an old worker ends like this. It can then neither renew its lease nor claim.
+ALTER TABLE sendoff.outbox_worker ADD COLUMN IF NOT EXISTS version text;
+CREATE OR REPLACE TRIGGER outbox_refuse_old_program AFTER INSERT OR UPDATE ON sendoff.outbox_worker FOR EACH ROW
+    WHEN (NEW.id LIKE '%-worker') EXECUTE FUNCTION sendoff.outbox_refuse_old_program();
+CREATE OR REPLACE TRIGGER outbox_refuse_old_program AFTER INSERT OR UPDATE OF claim ON sendoff.outbox_delivery FOR EACH ROW
+    WHEN (NEW.claim IS NOT NULL AND NEW.worker LIKE '%-worker') EXECUTE FUNCTION sendoff.outbox_refuse_old_program();
+
+-- Its claims get other tokens, so that its handlers cannot commit and it cannot store their results.
+-- They end with its lease, as after a crash.
+UPDATE sendoff.outbox_worker SET id = left(id, -7) || '/worker' WHERE id LIKE '%-worker';
+UPDATE sendoff.outbox_delivery SET claim = claim + 1, worker = left(worker, -7) || '/worker'
+ WHERE claim IS NOT NULL AND worker LIKE '%-worker';
+
+-- A row-lock relay has no lease, but calls this function in every claim.
 DO $$
 BEGIN
-    IF to_regprocedure('sendoff.outbox_has_unconverted_copies()') IS NULL THEN
+    IF to_regproc('sendoff.outbox_has_unconverted_copies') IS NULL THEN
         ALTER FUNCTION sendoff.outbox_has_copies() RENAME TO outbox_has_unconverted_copies;
     END IF;
 END $$;
 DROP FUNCTION IF EXISTS sendoff.outbox_has_copies();
 COMMENT ON FUNCTION sendoff.outbox_has_unconverted_copies() IS 'Whether a worker must still convert what 0.1.3 stored';
-
--- An old worker no longer finds its row under its id, and cannot insert one without a version.
--- Its lease then runs out, as after a crash.
-ALTER TABLE sendoff.outbox_worker ADD COLUMN IF NOT EXISTS version text NOT NULL DEFAULT '';
-ALTER TABLE sendoff.outbox_worker ALTER COLUMN version DROP DEFAULT;
-UPDATE sendoff.outbox_worker SET id = left(id, -7) || '/worker' WHERE id LIKE '%-worker';
-
--- Its claims get other tokens, so that its handlers cannot commit, and it cannot store their results.
-UPDATE sendoff.outbox_delivery SET claim = claim + 1, worker = left(worker, -7) || '/worker'
- WHERE claim IS NOT NULL AND worker LIKE '%-worker';
-ALTER TABLE sendoff.outbox_delivery
-    DROP CONSTRAINT IF EXISTS workers_need_sendoff_0_2,
-    ADD CONSTRAINT workers_need_sendoff_0_2 CHECK (claim IS NULL OR worker NOT LIKE '%-worker') NOT VALID;
-
--- These served only the programs that can no longer run.
-DROP TRIGGER IF EXISTS outbox_refuse_old_relay ON sendoff.relay;
-DROP FUNCTION IF EXISTS sendoff.outbox_refuse_old_relay();
-DROP INDEX IF EXISTS sendoff.outbox_blockers;
 
 -- The items that stay are the subscribers of 0.1.3 whose waiting copies no worker has converted yet.
 DELETE FROM sendoff.item
@@ -434,7 +412,8 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
             'barrier_expire_with_parent', 'barrier_answered_by', 'barrier_abort', 'barrier_guard', 'barrier_ascend',
             'barrier_headers_refusal', 'barrier_create_checked', 'barrier_create_with_headers', 'outbox_lower_floors', 'outbox_wake',
             'wake_on_send', 'outbox_message_status', 'outbox_check_listing', 'outbox_list_messages', 'outbox_count_messages',
-            'outbox_message_details', 'outbox_abort', 'delivery_keep_result', 'outbox_has_unconverted_copies', 'index_roots()']::text[]
+            'outbox_message_details', 'outbox_abort', 'delivery_keep_result', 'outbox_has_unconverted_copies', 'outbox_refuse_old_program',
+            'index_roots()']::text[]
         AND pg_has_role(p.proowner, 'USAGE') AND current_setting('transaction_read_only') = 'off'
         AND (a.grantee = 0 AND a.ordinality = 1 AND p.proname NOT IN ('send', 'send_json', 'send_text', 'replace_on_copy')
              OR a.grantee <> p.proowner AND p.proname = 'record_keys')
@@ -445,7 +424,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
 END $$;
 PERFORM set_config('standard_conforming_strings', caller_strings, true);
 END;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (17, '470b8dd172690208babb1c1c089ba70d', 17);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (17, '3a1d4cbc9cdb9e2e51828b2c7b306b9b', 17);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN
@@ -480,7 +459,8 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
             'barrier_expire_with_parent', 'barrier_answered_by', 'barrier_abort', 'barrier_guard', 'barrier_ascend',
             'barrier_headers_refusal', 'barrier_create_checked', 'barrier_create_with_headers', 'outbox_lower_floors', 'outbox_wake',
             'wake_on_send', 'outbox_message_status', 'outbox_check_listing', 'outbox_list_messages', 'outbox_count_messages',
-            'outbox_message_details', 'outbox_abort', 'delivery_keep_result', 'outbox_has_unconverted_copies', 'index_roots()']::text[]
+            'outbox_message_details', 'outbox_abort', 'delivery_keep_result', 'outbox_has_unconverted_copies', 'outbox_refuse_old_program',
+            'index_roots()']::text[]
         AND pg_has_role(p.proowner, 'USAGE') AND current_setting('transaction_read_only') = 'off'
         AND (a.grantee = 0 AND a.ordinality = 1 AND p.proname NOT IN ('send', 'send_json', 'send_text', 'replace_on_copy')
              OR a.grantee <> p.proowner AND p.proname = 'record_keys')

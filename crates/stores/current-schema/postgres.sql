@@ -223,7 +223,7 @@ CREATE TABLE sendoff.lane (
     owner text,
     epoch bigint NOT NULL DEFAULT 0,
     lease_until timestamp with time zone,
-    low_watermark bigint NOT NULL DEFAULT 0,
+    floor bigint NOT NULL DEFAULT 0,
     CONSTRAINT lane_pkey PRIMARY KEY (lane)
 ) WITH (fillfactor=25, autovacuum_vacuum_threshold=1000);
 
@@ -255,16 +255,17 @@ CREATE TABLE sendoff.outbox (
     last_error text,
     quarantine_reason text,
     parked text COLLATE "C",
-    holds_key boolean NOT NULL DEFAULT true,
+    holds boolean NOT NULL DEFAULT true,
     CONSTRAINT outbox_pkey PRIMARY KEY (seq)
 ) WITH (autovacuum_vacuum_scale_factor=0.05, autovacuum_vacuum_threshold=10000, autovacuum_analyze_scale_factor=0.5, autovacuum_analyze_threshold=100000, vacuum_truncate=false);
+CREATE INDEX outbox_blockers ON sendoff.outbox USING btree (lane, key, seq) WHERE retry_at IS NOT NULL OR quarantined_at IS NOT NULL;
 CREATE INDEX outbox_held ON sendoff.outbox USING btree (lane, key, seq) WHERE held;
-CREATE INDEX outbox_holders ON sendoff.outbox USING btree (lane, key, seq) WHERE COALESCE(retry_at, quarantined_at) IS NOT NULL AND holds_key;
+CREATE INDEX outbox_holders ON sendoff.outbox USING btree (lane, key, seq) WHERE COALESCE(retry_at, quarantined_at) IS NOT NULL AND holds;
 CREATE INDEX outbox_lane_missing ON sendoff.outbox USING btree (seq) WHERE lane < 0;
 CREATE INDEX outbox_parked ON sendoff.outbox USING btree (parked, lane, seq) WHERE parked IS NOT NULL;
 CREATE INDEX outbox_quarantine ON sendoff.outbox USING btree (seq) WHERE quarantined_at IS NOT NULL;
 CREATE INDEX outbox_ready ON sendoff.outbox USING btree (lane, seq) WHERE due_at IS NULL AND retry_at IS NULL AND quarantined_at IS NULL AND NOT held;
-CREATE INDEX outbox_stop ON sendoff.outbox USING btree (seq) WHERE retry_at IS NOT NULL AND quarantined_at IS NULL AND NOT held AND holds_key;
+CREATE INDEX outbox_stop ON sendoff.outbox USING btree (seq) WHERE retry_at IS NOT NULL AND quarantined_at IS NULL AND NOT held AND holds;
 CREATE INDEX outbox_waiting ON sendoff.outbox USING btree (lane, COALESCE(retry_at, due_at), seq) WHERE (due_at IS NOT NULL OR retry_at IS NOT NULL) AND quarantined_at IS NULL AND NOT held;
 CREATE TRIGGER outbox_record_keys AFTER INSERT ON sendoff.outbox REFERENCING NEW TABLE AS sent FOR EACH STATEMENT EXECUTE FUNCTION sendoff.record_keys();
 CREATE TRIGGER zz_outbox_check BEFORE INSERT OR UPDATE OF id, source, topic, key, lane ON sendoff.outbox FOR EACH ROW EXECUTE FUNCTION sendoff.check_message(); -- ENABLE ALWAYS
@@ -332,8 +333,7 @@ CREATE TABLE sendoff.outbox_delivery (
     claimed_at bigint,
     started_at bigint,
     group_name text COLLATE "C",
-    CONSTRAINT outbox_delivery_pkey PRIMARY KEY (seq),
-    CONSTRAINT workers_need_sendoff_0_2 CHECK (claim IS NULL OR worker !~~ '%-worker'::text) NOT VALID
+    CONSTRAINT outbox_delivery_pkey PRIMARY KEY (seq)
 ) WITH (autovacuum_vacuum_scale_factor=0.02, autovacuum_vacuum_threshold=10000, vacuum_truncate=false);
 CREATE INDEX outbox_delivery_claim ON sendoff.outbox_delivery USING btree (claim) WHERE claim IS NOT NULL;
 CREATE INDEX outbox_delivery_group ON sendoff.outbox_delivery USING btree (queue, group_name, COALESCE(ready_at, '-1'::integer::bigint), seq) WHERE group_name IS NOT NULL AND COALESCE(ready_at, '-1'::integer::bigint) >= 0;
@@ -344,6 +344,7 @@ CREATE INDEX outbox_delivery_ready ON sendoff.outbox_delivery USING btree (queue
 CREATE INDEX outbox_delivery_state ON sendoff.outbox_delivery USING btree (state, seq) WHERE state IS NOT NULL;
 CREATE INDEX outbox_delivery_subscriber ON sendoff.outbox_delivery USING btree (state, subscriber, seq) WHERE subscriber IS NOT NULL;
 CREATE TRIGGER outbox_lower_floors BEFORE INSERT ON sendoff.outbox_delivery FOR EACH STATEMENT EXECUTE FUNCTION sendoff.outbox_lower_floors();
+CREATE TRIGGER outbox_refuse_old_program AFTER INSERT OR UPDATE OF claim ON sendoff.outbox_delivery FOR EACH ROW WHEN (new.claim IS NOT NULL AND new.worker ~~ '%-worker'::text) EXECUTE FUNCTION sendoff.outbox_refuse_old_program();
 
 CREATE TABLE sendoff.outbox_fanned_out (
     seq bigint NOT NULL,
@@ -451,9 +452,10 @@ CREATE TABLE sendoff.outbox_worker (
     seen_at bigint NOT NULL,
     lease_us bigint NOT NULL,
     running text,
-    version text NOT NULL,
+    version text,
     CONSTRAINT outbox_worker_pkey PRIMARY KEY (id)
 ) WITH (fillfactor=25);
+CREATE TRIGGER outbox_refuse_old_program AFTER INSERT OR UPDATE ON sendoff.outbox_worker FOR EACH ROW WHEN (new.id ~~ '%-worker'::text) EXECUTE FUNCTION sendoff.outbox_refuse_old_program();
 
 CREATE TABLE sendoff.pause (
     kind text COLLATE "C" NOT NULL,
@@ -477,6 +479,7 @@ CREATE TABLE sendoff.relay (
     lease_us bigint,
     CONSTRAINT relay_pkey PRIMARY KEY (id)
 ) WITH (fillfactor=25, autovacuum_vacuum_threshold=1000);
+CREATE TRIGGER outbox_refuse_old_program AFTER INSERT OR UPDATE ON sendoff.relay FOR EACH ROW WHEN (new.version ~~ '0.1.%'::text) EXECUTE FUNCTION sendoff.outbox_refuse_old_program();
 
 CREATE TABLE sendoff.resent (
     seq bigint NOT NULL,
@@ -3180,7 +3183,7 @@ DECLARE
     seqs bigint[] := ARRAY(SELECT seq FROM sendoff.outbox WHERE lane < 0 ORDER BY seq LIMIT rows_max FOR NO KEY UPDATE);
 BEGIN
     UPDATE sendoff.outbox
-       SET quarantined_at = now(), quarantine_reason = 'undecodable', holds_key = false,
+       SET quarantined_at = now(), quarantine_reason = 'undecodable', holds = false,
            last_error = 'its id, source, topic or key was empty or too long, and has been changed to fit',
            id = CASE WHEN octet_length(id) BETWEEN 1 AND 255 THEN id ELSE left(id, 60) || '...' END,
            source = CASE WHEN octet_length(source) BETWEEN 1 AND 255 THEN source ELSE left(source, 60) || '...' END,
@@ -3812,6 +3815,19 @@ SELECT subscriber, state, attempts, error FROM (
     ) records
 ) latest WHERE recency = 1
 ORDER BY CASE latest.state WHEN 'quarantined' THEN 0 WHEN 'retrying' THEN 1 WHEN 'running' THEN 2 WHEN 'waiting' THEN 3 WHEN 'delayed' THEN 4 WHEN 'discarded' THEN 5 WHEN 'skipped' THEN 6 WHEN 'superseded' THEN 7 WHEN 'handled' THEN 8 WHEN 'unknown' THEN 9 END, latest.subscriber
+$function$;
+
+CREATE OR REPLACE FUNCTION sendoff.outbox_refuse_old_program()
+ RETURNS trigger
+ LANGUAGE plpgsql
+AS $function$
+BEGIN
+    -- A restore may load the rows of old programs.
+    IF pg_catalog.current_query() ~* '^[[:space:]]*COPY[[:space:]]' THEN
+        RETURN NULL;
+    END IF;
+    RAISE 'the schema was migrated, so relays and workers need Sendoff 0.2.0 or later';
+END
 $function$;
 
 CREATE OR REPLACE FUNCTION sendoff.outbox_wake()

@@ -10,6 +10,7 @@ pub(crate) mod barrier;
 pub(crate) mod browse;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub(crate) mod delivery;
+pub(crate) mod dialect;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 pub(crate) mod inbox;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]

@@ -392,7 +392,7 @@ def reported_worker(outbox: Outbox, *, is_stuck: bool) -> subprocess.Popen[str]:
     running = json.dumps({"mail": {"deliveries": 0, "oldest": [], "is_stuck": is_stuck}})
     print(
         "INSERT INTO sendoff.outbox_subscriber VALUES ('mail', 'orders', 0);",
-        f"INSERT INTO sendoff.outbox_worker VALUES ('w', extract(epoch FROM now()) * 1e6, 36e8, '{running}', '');",
+        f"INSERT INTO sendoff.outbox_worker VALUES ('w', extract(epoch FROM now()) * 1e6, 36e8, '{running}');",
         file=psql.stdin,
         flush=True,
     )

@@ -22,7 +22,6 @@ use crate::arguments::RelayArguments;
 use crate::configuration::{Configuration, parse_duration, settings};
 use crate::exit::{CommandResult, Exit, Failure};
 use crate::listen::Server;
-use crate::log;
 use crate::output::{Format, grouped, more_counts_for, stdout_closed};
 use crate::stall;
 use crate::stop::Stop;
@@ -187,9 +186,7 @@ impl Answer {
 }
 
 async fn finished(once: &Once, from: &Origin, is_terminal: bool) -> Answer {
-    // Scripts may match the whole line, so in a pipe it keeps the older command.
-    let list = if is_terminal { log::QUARANTINE } else { "sendoff quarantine list" };
-    let mut answer = drained(once, &from.quarantine().replace(log::QUARANTINE, list), is_terminal);
+    let mut answer = drained(once, &from.quarantine(), is_terminal);
     // A run that was told to stop does not wait for the database again.
     if let (Origin::Table(table), Some(_)) = (from, &once.stats)
         && let Some(hidden) = hidden::search_once(table).await

@@ -267,8 +267,8 @@ fn messages_reaches_every_quarantine_and_ignores_no_filter() {
 #[test]
 fn a_summary_omits_zero_counts_only_at_a_terminal() {
     let brief = "(`sendoff messages list --state quarantined`): 1 published, 1 quarantined\r\n";
-    let full = "(`sendoff quarantine list`): 1 published, 0 failed and retried, 0 unknown, \
-                1 quarantined, 0 fenced\r\n";
+    let full = "(`sendoff messages list --state quarantined`): 1 published, 0 failed and retried, \
+                0 unknown, 1 quarantined, 0 fenced\r\n";
     for (to, summary) in
         [("file:out", brief), ("file:out | cat", full), ("stdout: 2>&1 >/dev/tty | cat", full)]
     {

@@ -157,9 +157,9 @@ fn invalid_order_is_refused_in_json_and_changes_nothing() {
         ("GET", "/orders", b"", 405),
         ("GET", "/orders/none", b"", 404),
         ("POST", "/uploads", br#"{"documents":0}"#, 400),
-        ("POST", "/batches", br#"{"documents":10001}"#, 400),
-        ("POST", "/batches", br#"{"document":1}"#, 400),
-        ("POST", "/batches", br#"{"deadline_s":0}"#, 400),
+        ("POST", "/uploads", br#"{"documents":10001}"#, 400),
+        ("POST", "/uploads", br#"{"document":1}"#, 400),
+        ("POST", "/uploads", br#"{"deadline_s":0}"#, 400),
         ("GET", "/batches/none", b"", 404),
         ("GET", "/nothing", b"", 404),
     ] {

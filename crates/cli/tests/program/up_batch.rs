@@ -19,7 +19,7 @@ fn a_thousand_documents_are_answered_and_continued_whatever_is_killed() {
     let start = || Up::start(&folder, &["--port", "0", "--rate", "5"]);
     let mut up = start();
     let asked = br#"{"documents":1000,"deadline_s":600}"#;
-    let (status, batch) = request(up.port(), "POST", "/batches", asked);
+    let (status, batch) = request(up.port(), "POST", "/uploads", asked);
     assert_eq!((status, &batch["documents"]), (201, &json!(1_000)), "{batch}");
     let path = format!("/batches/{}", batch["id"].as_str().unwrap());
 

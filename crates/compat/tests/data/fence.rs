@@ -19,6 +19,11 @@ const OLD_CLAIM: &str = "UPDATE sendoff_outbox_delivery SET claim = 7, worker = 
                          WHERE id = 'waiting-1'";
 const OLD_HEARTBEAT: &str = "INSERT INTO sendoff_outbox_worker (id, seen_at, lease_us, running) VALUES ('1@a-worker', 0, 0, '{}')";
 
+async fn migrate(url: &str) {
+    let store = sendoff_stores::store_drivers().open(url, &Options::default()).unwrap();
+    assert_eq!(store.admin().migrate().await.unwrap().state, SchemaState::Current);
+}
+
 struct Database<F> {
     url: String,
     /// Runs a statement. Returns how many rows it has, or `None` if it fails.
@@ -26,11 +31,6 @@ struct Database<F> {
 }
 
 impl<F: AsyncFn(&str) -> Option<usize>> Database<F> {
-    async fn migrate(&self) {
-        let store = sendoff_stores::store_drivers().open(&self.url, &Options::default()).unwrap();
-        assert_eq!(store.admin().migrate().await.unwrap().state, SchemaState::Current);
-    }
-
     async fn accepts(&self, statement: &str) -> bool {
         (self.run)(statement).await.is_some()
     }
@@ -46,7 +46,7 @@ impl<F: AsyncFn(&str) -> Option<usize>> Database<F> {
         assert!(self.finds("sendoff_outbox_delivery WHERE claim = 7").await);
 
         for round in 0..2 {
-            self.migrate().await;
+            migrate(&self.url).await;
             for statement in old_statements {
                 assert!(!self.accepts(statement).await, "round {round}: {statement}");
             }
@@ -84,13 +84,45 @@ async fn postgres_refuses_the_old_statements() {
         Some(answer.iter().filter(|part| matches!(part, SimpleQueryMessage::Row(_))).count())
     };
     let old_statements = [
-        "SELECT seq FROM sendoff_outbox WHERE retry_at IS NOT NULL AND holds",
-        "SELECT lane, epoch, floor FROM sendoff_lane",
+        "INSERT INTO sendoff_relay (id, lease_until, version) VALUES ('old', now(), '0.1.7')
+             ON CONFLICT (id) DO UPDATE SET lease_until = now()",
         "SELECT sendoff_outbox_has_copies()",
         &OLD_HEARTBEAT.replace("1@a", "2@a"),
         OLD_CLAIM,
     ];
     Database { url, run }.check(&old_statements).await;
+}
+
+/// Nothing stops an old relay's fetch, so it must have lost its lanes by the end of the migration.
+#[tokio::test]
+async fn postgres_waits_until_an_old_lease_has_ended() {
+    let url = fresh_database().unwrap();
+    restore::load_postgres(&url, RELEASE, "postgres.sql", AGE).await;
+    let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await.unwrap();
+    tokio::spawn(connection);
+
+    let lease = "INSERT INTO sendoff.relay (id, lease_until, version) VALUES ('old', now() + interval '3 s', '0.1.7')";
+    client.batch_execute(lease).await.unwrap();
+    migrate(&url).await;
+
+    let live = client.query("SELECT FROM sendoff.relay WHERE lease_until > now()", &[]).await;
+    assert!(live.unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn mysql_keeps_the_blockers_of_a_dump_that_is_restored_over_the_new_schema() {
+    let url = fresh_mysql_database().unwrap();
+    restore::load_mysql(&url, RELEASE, "mysql.sql", AGE);
+    let blockers = |table: &str| {
+        mysql_execute(&url, &format!("SELECT seq FROM {table} ORDER BY seq")).unwrap()
+    };
+    let restored = blockers("sendoff_blocker");
+
+    mysql_execute(&url, "CREATE TABLE sendoff_outbox_blocker LIKE sendoff_blocker").unwrap();
+    migrate(&url).await;
+
+    assert!(!restored.is_empty());
+    assert_eq!(blockers("sendoff_outbox_blocker"), restored);
 }
 
 #[tokio::test]

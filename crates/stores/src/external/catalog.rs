@@ -2,7 +2,7 @@
 
 use sendoff_core::store::ExternalRow;
 
-use super::named_sql::Dialect;
+use crate::sql::dialect::Dialect;
 
 /// A table's columns and indexes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -5,7 +5,8 @@
 
 use sendoff_core::{Error, Result};
 
-use super::named_sql::{Dialect, NamedSql};
+use super::named_sql::NamedSql;
+use crate::sql::dialect::Dialect;
 
 /// The SQL statements for an outbox in your own table.
 ///
@@ -231,7 +232,7 @@ fn statement(
 #[cfg(test)]
 mod tests {
     use super::{Engine, Statements};
-    use crate::external::named_sql::Dialect;
+    use crate::sql::dialect::Dialect;
 
     fn whole() -> Engine {
         Engine {

@@ -8,7 +8,7 @@ use std::str::Utf8Error;
 
 use sendoff_core::store::{EnvelopeRecord, EnvelopeStore};
 
-use super::named_sql::Dialect;
+use crate::sql::dialect::Dialect;
 
 /// The table's statements in one database's SQL.
 #[derive(Debug)]

@@ -9,7 +9,6 @@ use sendoff_core::text::counted;
 use super::catalog::{ColumnDescription, TableDescription, ValueKind};
 use super::hidden::{self, HiddenRows};
 use super::layout::{Kind, Sharing, StatusWords};
-use super::named_sql::Dialect;
 use super::names::printable;
 use super::operand::Operand;
 use super::plan;
@@ -19,6 +18,7 @@ use super::sql::Reading;
 use super::state::Status;
 use super::table::{Driver, Plan, VERIFYING, is_transient};
 use super::terms::Terms;
+use crate::sql::dialect::Dialect;
 
 /// How long the search for hidden rows may take.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);

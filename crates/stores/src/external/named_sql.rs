@@ -8,22 +8,13 @@ use std::sync::Arc;
 use sendoff_core::store::Cell;
 
 use super::names::{identifier, literal, table_parts};
+use crate::sql::dialect::Dialect;
 
 /// Parameter values by name.
 pub(crate) type Params = Vec<(&'static str, Cell)>;
 
-/// An SQL dialect.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(dead_code, reason = "each store knows one of them")]
-pub(crate) enum Dialect {
-    Postgres,
-    Sqlite,
-    /// Parameters are not numbered, and a backslash escapes within strings.
-    MySql,
-}
-
 impl Dialect {
-    /// Quotes a string.
+    /// Quotes a string. On MySQL, a backslash escapes within it.
     pub(crate) fn literal(self, text: &str) -> String {
         match self {
             Self::Postgres | Self::Sqlite => literal(text),

@@ -1,8 +1,8 @@
 //! Resolves a layout's settings to columns or expressions, and their values to constants.
 
 use super::catalog::{ColumnDescription, TableDescription, ValueKind};
-use super::named_sql::Dialect;
 use super::names::{is_expression, split, unquoted};
+use crate::sql::dialect::Dialect;
 
 /// A column or an expression over the table `t`.
 #[derive(Debug, Clone)]

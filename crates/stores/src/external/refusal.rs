@@ -8,10 +8,10 @@ use sendoff_core::{Error, Result};
 use super::catalog::ValueKind;
 use super::claim::decode;
 use super::layout::{Layout, Sharing, is_uuid};
-use super::named_sql::Dialect;
 use super::sql::{self, Reading};
 use super::table::{Driver, Plan, VERIFYING, is_transient};
 use super::terms::Terms;
+use crate::sql::dialect::Dialect;
 
 const RELAYING: &str = "relaying an external table";
 /// Few, because their bodies are read too.

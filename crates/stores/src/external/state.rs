@@ -2,10 +2,10 @@
 
 use super::catalog::ValueKind;
 use super::layout::{Mapping, Rules, StatusWords};
-use super::named_sql::Dialect;
 use super::operand::{Constant, Operand, Resolver, enclosed};
 use super::syntax::Syntax;
 use super::time::{TimeFormat, Times};
+use crate::sql::dialect::Dialect;
 
 /// Ends the reason of a quarantined row that holds back its key. Rows that something else has set
 /// aside lack it: later rows have usually passed those already.

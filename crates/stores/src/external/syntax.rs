@@ -1,7 +1,7 @@
 //! What differs between the databases' SQL for layouts.
 
 use super::layout::Sharing;
-use super::named_sql::Dialect;
+use crate::sql::dialect::Dialect;
 
 /// One database's SQL. The rest uses `||` and `CAST`.
 pub(crate) struct Syntax {

@@ -2,11 +2,11 @@
 
 use super::catalog::{ColumnDescription, TableDescription, ValueKind};
 use super::layout::{Kind, Layout, Mapping, StatusWords};
-use super::named_sql::Dialect;
 use super::operand::{Operand, Resolver};
 use super::state::{Builder, State};
 use super::syntax::Syntax;
 use super::time::{TimeFormat, Times, offset_minutes};
+use crate::sql::dialect::Dialect;
 
 /// SQL over a table with the alias `t`.
 pub(crate) struct Terms {

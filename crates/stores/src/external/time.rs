@@ -6,7 +6,7 @@ use std::str::FromStr;
 use sendoff_core::Error;
 
 use super::catalog::{ColumnDescription, ValueKind};
-use super::named_sql::Dialect;
+use crate::sql::dialect::Dialect;
 
 /// How a column that is not of a time type holds times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use super::executor::{Executor, MySqlAsync};
 use super::fields::{execute, query};
 use super::sql::inbox as sql;
 use super::store::MySqlStore;
-use crate::sql::inbox::{Dialect, InboxTables, Statement, impl_claim_admin, impl_inbox_admin};
+use crate::sql::inbox::{InboxSql, InboxTables, Statement, impl_claim_admin, impl_inbox_admin};
 use crate::sql::value::{Fields, Value};
 
 /// The limit for a source and for an id, which share one index entry.
@@ -55,7 +55,7 @@ impl InboxTransaction<super::Sqlx09> for sqlx::Transaction<'_, sqlx::MySql> {
 }
 
 impl InboxTables for MySqlStore {
-    const DIALECT: Dialect = sql::DIALECT;
+    const SQL: InboxSql = sql::INBOX_SQL;
 
     async fn read_inbox(&self, operation: &'static str, read: Statement) -> Result<Vec<Fields>> {
         query(&mut self.admin.get(operation).await?, &read.sql, read.values).await

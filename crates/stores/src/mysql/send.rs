@@ -11,7 +11,8 @@ use super::executor::{Executor, MySqlAsync, Value};
 use super::fields::fields;
 use super::sql::trigger::Keys;
 use super::{sql, trigger};
-use crate::sql::delivery::{Dialect, application};
+use crate::sql::delivery::application;
+use crate::sql::dialect::Dialect;
 
 /// Limits for one statement, unless a single message is larger. No usable server has a smaller
 /// `max_allowed_packet`.

@@ -17,7 +17,7 @@ use super::executor::Executor;
 use super::fields::{execute, query};
 use super::inbox::admit;
 use super::sql::inbox::ADMIT;
-use crate::sql::delivery::Dialect;
+use crate::sql::dialect::Dialect;
 use crate::sql::inbox::guard::{
     CHECK_CLAIM, DELETE_RECORD, Guard, KEEP_RESULT, RENAME, claim_lost, keep_delivery_result,
     may_have_gone_on, rolled_back,

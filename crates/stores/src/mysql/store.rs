@@ -12,7 +12,8 @@ use super::delivery::Pools;
 use super::options::MySqlOptions;
 use super::pool::Pool;
 use crate::connections::Priority;
-use crate::sql::delivery::{Deliveries, Dialect};
+use crate::sql::delivery::Deliveries;
+use crate::sql::dialect::Dialect;
 use crate::sql::locks::LockCache;
 
 /// How long a stall check waits for a lock before it reports it.

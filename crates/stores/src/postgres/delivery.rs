@@ -17,9 +17,8 @@ use super::session::{Connector, Use};
 use super::sql;
 use super::statement::Prepared;
 use crate::connections::Priority;
-use crate::sql::delivery::{
-    Database, Deliveries, Dialect, Param, Purpose, READING, Statement, WRITING,
-};
+use crate::sql::delivery::{Database, Deliveries, Param, Purpose, READING, Statement, WRITING};
+use crate::sql::dialect::Dialect;
 use crate::sql::value::{Fields, Value};
 
 #[derive(Debug)]

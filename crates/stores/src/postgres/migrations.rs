@@ -142,6 +142,7 @@ pub(super) const RELATIONS: &[&str] = &[
     "outbox_pkey",
     "outbox_ready",
     "outbox_waiting",
+    "outbox_blockers",
     "outbox_holders",
     "outbox_stop",
     "outbox_held",
@@ -342,13 +343,11 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "outbox_abort",
     "delivery_keep_result",
     "outbox_has_unconverted_copies",
+    "outbox_refuse_old_program",
 ];
 
 /// Version 17 drops these functions. They stay in [`FUNCTIONS`], because earlier versions print that list.
 pub(super) const DROPPED_FUNCTIONS: &[&str] = &["outbox_has_copies", "outbox_refuse_old_relay"];
-
-/// Version 17 drops these relations.
-pub(super) const DROPPED_RELATIONS: &[&str] = &["outbox_blockers"];
 
 /// The functions that exist after a version.
 pub(super) fn functions(version: u32) -> Vec<&'static str> {

@@ -15,7 +15,8 @@ use sendoff_core::store::delivery::BatchMember;
 
 use super::delivery::values;
 use super::{sql, value};
-use crate::sql::delivery::{Dialect, application};
+use crate::sql::delivery::application;
+use crate::sql::dialect::Dialect;
 
 /// The marker type for rusqlite in [`BlockingTransaction`]. Callers do not need to name it.
 #[derive(Debug, Clone, Copy)]

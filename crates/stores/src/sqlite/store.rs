@@ -15,7 +15,8 @@ use super::notifications::Notifier;
 use super::options::SqliteOptions;
 use super::value;
 use super::worker::Worker;
-use crate::sql::delivery::{Deliveries, Dialect};
+use crate::sql::delivery::Deliveries;
+use crate::sql::dialect::Dialect;
 use crate::sql::locks::LockCache;
 use crate::sql::value::{Fields, Value};
 

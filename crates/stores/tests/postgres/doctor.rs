@@ -245,10 +245,10 @@ async fn lists_quarantined_and_blocking_messages_first() {
             "INSERT INTO sendoff.outbox (id, source, topic, key) VALUES \
                 ('retries', 's', 't', 'a'), ('holds', 's', 't', 'b'), ('held', 's', 't', 'b'), \
                 ('broken', 's', 't', NULL); \
-             UPDATE sendoff.outbox SET retry_at = now(), holds_key = true WHERE id IN ('retries', 'holds'); \
+             UPDATE sendoff.outbox SET retry_at = now(), holds = true WHERE id IN ('retries', 'holds'); \
              UPDATE sendoff.outbox SET held = true WHERE id = 'held'; \
              UPDATE sendoff.outbox SET quarantined_at = now(), quarantine_reason = 'permanent', \
-                    holds_key = false WHERE id = 'broken'",
+                    holds = false WHERE id = 'broken'",
         )
         .await
         .unwrap();

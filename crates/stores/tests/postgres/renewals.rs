@@ -107,7 +107,7 @@ async fn nothing_is_written_ahead_after_leaving() {
 #[tokio::test]
 async fn a_renewal_stores_a_low_watermark_that_has_moved_far_or_back() {
     let scene = Scene::new().await;
-    let query = "SELECT low_watermark FROM sendoff.lane WHERE lane = 7";
+    let query = "SELECT floor FROM sendoff.lane WHERE lane = 7";
 
     for (floor, stored) in [(10_000, 0), (10_001, 10_001), (10_000, 10_000)] {
         let mut request = scene.request();

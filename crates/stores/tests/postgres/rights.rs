@@ -22,7 +22,7 @@ const READ_STATE: &str = "DO $$ BEGIN IF NOT sendoff.barrier_status('made') ? 's
 const ADMIT_FUNCTION: &str = "SELECT sendoff.inbox_admit('c', 's', 'i')";
 const CLOSE: &str = "SELECT sendoff.barrier_close(1, 1, 'deadline')";
 const LIST: &str = "SELECT sendoff.barrier_list('', NULL, 10)";
-const MARK: &str = "UPDATE sendoff.outbox SET retry_at = now(), held = false, holds_key = true, attempts = 1, \
+const MARK: &str = "UPDATE sendoff.outbox SET retry_at = now(), held = false, holds = true, attempts = 1, \
                     quarantined_at = NULL, quarantine_reason = NULL, last_error = 'e'";
 const DELETE: &str = "DELETE FROM sendoff.outbox WHERE seq = 0";
 const READ_RETENTION: &str = "SELECT keeps FROM sendoff.retention";
@@ -54,7 +54,7 @@ const LIST_MESSAGES: &str = "SELECT sendoff.outbox_list_messages(), sendoff.outb
 const LIST_BODIES: &str = "SELECT sendoff.outbox_list_messages(with_bodies => true)";
 const READ_BODY: &str = "SELECT sendoff.outbox_message_details('i', with_bodies => true)";
 const KEEP_RESULT: &str = "SELECT sendoff.delivery_keep_result(1, 1, '7')";
-const LANE: &str = "UPDATE sendoff.lane SET low_watermark = 0";
+const LANE: &str = "UPDATE sendoff.lane SET floor = 0";
 
 /// Statements that none of the usual roles may run.
 pub(crate) const DENIED_TO_ALL: &[&str] = &[

@@ -131,7 +131,7 @@ async fn failed_rows_still_block_after_an_upgrade_from_version_2() {
     let client = connect(&url).await;
     client
         .batch_execute(
-            "ALTER TABLE sendoff.outbox DROP COLUMN holds_key; \
+            "ALTER TABLE sendoff.outbox DROP COLUMN holds; \
              UPDATE sendoff.outbox SET retry_at = now() + interval '1 hour' WHERE id = '1'; \
              UPDATE sendoff.outbox SET held = true WHERE id = '2'; \
              DELETE FROM sendoff.schema_version WHERE version > 2",

@@ -146,7 +146,7 @@ async fn a_run_refuses_a_database_that_would_hide_or_reorder_messages() {
 #[tokio::test]
 async fn floors_from_before_a_sequence_reset_do_not_break_key_order() {
     let (store, url) = migrated().await;
-    session(&url, &(insert(1, 1500, "'k'") + "UPDATE sendoff.lane SET low_watermark = 1200")).await;
+    session(&url, &(insert(1, 1500, "'k'") + "UPDATE sendoff.lane SET floor = 1200")).await;
     let target = MemoryPublisher::new();
     let running = relay(open(&url), &target);
     drained(&store).await;

@@ -35,8 +35,6 @@ pub(super) fn routes(metrics: Arc<Metrics>, urls: Value) -> Router {
         .route("/orders/{id}", get(find))
         .route("/imports", post(start_import))
         .route("/uploads", post(send_upload))
-        // The released path of the same request.
-        .route("/batches", post(send_upload))
         .route("/batches/{id}", get(barrier))
         .method_not_allowed_fallback(wrong_method)
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))

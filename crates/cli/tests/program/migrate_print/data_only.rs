@@ -55,3 +55,25 @@ fn messages_ids_and_settings_are_restored() {
         assert_eq!(ids, ["1", "2", "3"], "{case:?}");
     }
 }
+
+/// The triggers that refuse the programs of 0.1.x must let their rows pass.
+#[test]
+fn the_claims_and_leases_of_0_1_7_are_restored() {
+    let (old, new) = (Database::new(Kind::Postgres), Database::migrated(Kind::Postgres));
+    old.sql(&Kind::Postgres.files()[..16].concat());
+    old.sql(
+        "INSERT INTO sendoff.relay (id, lease_until, version) VALUES ('r', now(), '0.1.7');
+         INSERT INTO sendoff.outbox_worker (id, seen_at, lease_us) VALUES ('1@a-worker', 0, 0);
+         INSERT INTO sendoff.outbox_delivery
+                (claim, worker, run_at, message_seq, sent_at, size, subscriber, queue, id, source, topic, headers, body)
+         VALUES (7, '1@a-worker', 0, 1, 0, 2, 'billing', 'billing', 'm', 'shop', 't', '{}', '')",
+    );
+
+    new.sql("TRUNCATE sendoff.schema_version, sendoff.lane, sendoff.total");
+    let dump = format!("pg_dump -Fc --data-only --load-via-partition-root '{}'", old.url);
+    let restore = new.run(&format!(r#"{dump} | pg_restore --data-only -d "$URL""#));
+    assert_eq!(restore.code, 0, "{restore:?}");
+
+    new.folder.run(&["migrate"]).ok();
+    assert_eq!(new.sql("SELECT id, worker FROM sendoff.outbox_delivery"), "m|1@a/worker\n");
+}

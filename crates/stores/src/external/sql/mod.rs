@@ -11,11 +11,11 @@ use sendoff_core::store::Excluded;
 use super::catalog::ValueKind;
 use super::engine::{Statements, Texts};
 use super::layout::Kind;
-use super::named_sql::Dialect;
 use super::operand::Operand;
 use super::state::{Assignment, State};
 use super::syntax::Claim;
 use super::terms::Terms;
+use crate::sql::dialect::Dialect;
 
 /// The column in which a claim says why a row cannot be read.
 pub(crate) const FAULT: &str = "sendoff_fault";

@@ -1,12 +1,12 @@
 //! MySQL's SQL for external tables.
 
 use crate::external::layout::Sharing;
-use crate::external::named_sql::Dialect;
 use crate::external::names::table_parts;
 use crate::external::sql::unpublished;
 use crate::external::syntax::{Claim, Syntax, is_operand};
 use crate::external::table::Table;
 use crate::external::time::offset_minutes;
+use crate::sql::dialect::Dialect;
 
 pub(super) const CREATE_BABELQUEUE: &str = include_str!("migrations/babelqueue_0001.up.sql");
 

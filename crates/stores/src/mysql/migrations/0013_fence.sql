@@ -8,7 +8,15 @@
 -- This comes first, so that an account without the DROP privilege fails before anything is fenced.
 DROP TABLE IF EXISTS sendoff_progress;
 
--- It takes the place of that table. An old settlement inserts too few values, and fails.
+-- A dump of 0.1.x that was restored over this version leaves a stale table, which must not replace the restored one.
+SET @sendoff_sql = IF(EXISTS (SELECT 1 FROM sendoff_schema_version WHERE version >= 13) OR EXISTS (SELECT 1 FROM information_schema.columns
+    WHERE table_schema = DATABASE() AND table_name = 'sendoff_lane' AND column_name = 'low_watermark'),
+    'DO 0', 'DROP TABLE IF EXISTS sendoff_outbox_blocker');
+PREPARE sendoff_statement FROM @sendoff_sql;
+EXECUTE sendoff_statement;
+DEALLOCATE PREPARE sendoff_statement;
+
+-- This column takes the place of sendoff_progress. An old settlement inserts too few values, and fails.
 SET @sendoff_sql = IF(EXISTS (SELECT 1 FROM information_schema.columns
     WHERE table_schema = DATABASE() AND table_name = 'sendoff_tally' AND column_name = 'published_at'),
     'DO 0', 'ALTER TABLE sendoff_tally ADD COLUMN published_at BIGINT');

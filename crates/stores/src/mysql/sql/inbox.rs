@@ -1,13 +1,13 @@
 //! The inbox statements that are specific to MySQL.
 
-use crate::sql::inbox::Dialect;
+use crate::sql::inbox::InboxSql;
 
 /// `IGNORE` would also truncate a long value, so the caller checks lengths first. An upsert cannot
 /// be used: with `CLIENT_FOUND_ROWS`, it reports one row for both a new and a duplicate key.
 pub(in crate::mysql) const ADMIT: &str =
     "INSERT IGNORE INTO sendoff_inbox (consumer, source, id) VALUES (?, ?, ?)";
 
-pub(in crate::mysql) const DIALECT: Dialect = Dialect {
+pub(in crate::mysql) const INBOX_SQL: InboxSql = InboxSql {
     now: super::NOW,
     insert_ignore: "INSERT IGNORE",
     requarantine: "ON DUPLICATE KEY UPDATE

@@ -7,7 +7,7 @@ use tokio_postgres::{Error, GenericClient, Row};
 
 use super::sql::envelopes as table;
 use crate::external::envelopes::number;
-use crate::external::named_sql::Dialect;
+use crate::sql::dialect::Dialect;
 
 /// The BabelQueue SDKs' `OutboxStore` on its documented table, using your transaction or client.
 ///

@@ -3,7 +3,7 @@
 use crate::external::envelopes::EnvelopeSql;
 #[allow(unused_imports, reason = "where there is none of these drivers")]
 use crate::external::envelopes::{EnvelopeTransaction, EnvelopeValue};
-use crate::external::named_sql::Dialect;
+use crate::sql::dialect::Dialect;
 
 use super::sql::envelopes as table;
 

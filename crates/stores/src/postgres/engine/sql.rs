@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use crate::external::layout::Sharing;
-use crate::external::named_sql::Dialect;
 use crate::external::names::{literal, quoted};
 use crate::external::syntax::{Claim, Syntax};
 use crate::postgres::schema_name::SchemaName;
+use crate::sql::dialect::Dialect;
 
 /// Selects the oldest rows within the row and byte limits. Rows beyond the byte limit are not
 /// returned, but stay locked until the claim ends.

@@ -75,7 +75,7 @@ pub(in crate::postgres) const APPLY: &str = concat!(
      ), quarantined AS ( \
         UPDATE sendoff.outbox o \
            SET quarantined_at = now(), quarantine_reason = 'operator', retry_at = NULL, parked = NULL, \
-               held = false, holds_key = false \
+               held = false, holds = false \
          WHERE o.seq = ANY ($3::bigint[]) RETURNING o.lane, o.key \
      ), deleted AS ( \
         DELETE FROM sendoff.outbox o WHERE o.seq = ANY ($4::bigint[]) RETURNING o.lane, o.key \

@@ -19,7 +19,7 @@ pub(in crate::postgres) const FIND: &str = concat!(
 pub(in crate::postgres) const QUARANTINED: &str = "SELECT o.seq, o.id, o.source, o.topic, o.key, o.headers, \
         octet_length(o.body)::bigint, coalesce(o.quarantine_reason, ''), coalesce(o.last_error, ''), \
         o.attempts, o.quarantined_at, \
-        CASE WHEN o.holds_key THEN (SELECT count(*) FROM sendoff.outbox h \
+        CASE WHEN o.holds THEN (SELECT count(*) FROM sendoff.outbox h \
                                  WHERE h.held AND h.lane = o.lane AND h.key = o.key) ELSE 0 END \
       FROM sendoff.outbox o WHERE o.quarantined_at IS NOT NULL AND o.seq > $1::bigint \
      ORDER BY o.seq LIMIT $2::bigint";

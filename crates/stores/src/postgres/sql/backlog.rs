@@ -10,14 +10,14 @@ pub(in crate::postgres) const BACKLOG: &str = concat!(
                FROM sendoff.lane l \
               CROSS JOIN LATERAL ( \
                 SELECT o.created_at, generate_series(l.lane::int, l.lane::int) FROM sendoff.outbox o \
-                 WHERE (o.lane, o.seq) > (l.lane, l.low_watermark) AND o.lane <= l.lane AND ",
+                 WHERE (o.lane, o.seq) > (l.lane, l.floor) AND o.lane <= l.lane AND ",
     is_ready!("o"),
     "            ORDER BY o.lane, o.seq LIMIT 1) AS o) AS first, \
             (SELECT count(*) AS n FROM ( \
                 SELECT 1 FROM sendoff.lane l \
                  CROSS JOIN LATERAL ( \
                     SELECT 1, generate_series(l.lane::int, l.lane::int) FROM sendoff.outbox o \
-                     WHERE (o.lane, o.seq) > (l.lane, l.low_watermark) AND o.lane <= l.lane AND ",
+                     WHERE (o.lane, o.seq) > (l.lane, l.floor) AND o.lane <= l.lane AND ",
     is_ready!("o"),
     "                ORDER BY o.lane, o.seq LIMIT $1::bigint) AS o LIMIT $1::bigint) AS c) AS ready, \
             (SELECT count(*) AS n, min(greatest(c.due_at, c.created_at)) AS at FROM ( \

@@ -125,7 +125,7 @@ pub(in crate::postgres) const CLAIM_MARK: &str = concat!(
      ), aside AS ( \
         UPDATE sendoff.outbox o \
            SET quarantined_at = statement_timestamp(), quarantine_reason = v.reason, \
-               last_error = v.error, retry_at = NULL, parked = NULL, held = false, holds_key = false \
+               last_error = v.error, retry_at = NULL, parked = NULL, held = false, holds = false \
           FROM unnest($7::bigint[], $8::text[], $9::text[]) AS v (seq, reason, error) \
          WHERE o.seq = ANY ($7) AND o.seq = v.seq RETURNING 1 \
      ) \

@@ -38,7 +38,7 @@ pub(in crate::postgres) const EXAMINE_RIGHTS: &str = concat!(
      ), needed (relays, relname, p, columns) AS (VALUES \
         (false, 'outbox', 'INSERT', '{id,source,topic,key,headers,body,due_at}'::name[]), \
         (true, 'outbox', 'UPDATE', \
-         '{held,holds_key,parked,attempts,retry_at,quarantined_at,quarantine_reason,last_error}'), \
+         '{held,holds,parked,attempts,retry_at,quarantined_at,quarantine_reason,last_error}'), \
         (true, 'outbox', 'DELETE', NULL), \
         (true, 'message_key', 'UPDATE', '{kept_at}'), (true, 'message_key', 'DELETE', NULL), \
         (true, 'lane', 'UPDATE', NULL), (true, 'total', 'UPDATE', NULL), \
@@ -145,13 +145,13 @@ pub(in crate::postgres) const EXAMINE_PROBLEM_IDS: &str = concat!(
         SELECT q.id FROM sendoff.outbox q WHERE q.quarantined_at IS NOT NULL ORDER BY q.seq LIMIT 5), \
      ARRAY( \
         SELECT b.id FROM ( \
-            (SELECT b.id, b.seq, b.lane, b.key, b.holds_key FROM sendoff.outbox b \
+            (SELECT b.id, b.seq, b.lane, b.key, b.holds FROM sendoff.outbox b \
               WHERE b.quarantined_at IS NOT NULL ORDER BY b.seq LIMIT 500) \
             UNION ALL \
-            (SELECT b.id, b.seq, b.lane, b.key, b.holds_key FROM sendoff.outbox b WHERE ",
+            (SELECT b.id, b.seq, b.lane, b.key, b.holds FROM sendoff.outbox b WHERE ",
     is_stop!("b"),
     "         ORDER BY b.seq LIMIT 500)) AS b \
-         WHERE b.holds_key AND (SELECT true FROM sendoff.outbox h \
+         WHERE b.holds AND (SELECT true FROM sendoff.outbox h \
                              WHERE h.held AND h.lane = b.lane AND h.key = b.key LIMIT 1) \
          ORDER BY b.seq LIMIT 5)"
 );

@@ -362,7 +362,7 @@ pub(in crate::postgres) const FETCH_WAITING: &str = concat!(
     weighed_rows!("$5"),
     "FROM chosen h \
              CROSS JOIN LATERAL ( \
-                SELECT o.seq, h.at, o.lane, o.attempts, o.retry_at IS NOT NULL AND o.holds_key AS blocker, o.key, \
+                SELECT o.seq, h.at, o.lane, o.attempts, o.retry_at IS NOT NULL AND o.holds AS blocker, o.key, \
                        greatest(o.due_at, o.created_at) AS since, o.id, o.source, o.topic, o.headers, o.body, o.due_at, ",
     // A row that is due for the first time joins the end of its key's order. A retrying row keeps
     // the position it got when it was sent.

@@ -14,7 +14,7 @@ macro_rules! chosen_rows {
                         ELSE octet_length(p.body) + pg_column_size(p.headers) END AS weight \
               FROM chosen h \
              CROSS JOIN LATERAL ( \
-                SELECT o.seq, o.lane, o.attempts, o.retry_at IS NOT NULL AND o.holds_key AS blocker, \
+                SELECT o.seq, o.lane, o.attempts, o.retry_at IS NOT NULL AND o.holds AS blocker, \
                        o.key, o.id, o.source, o.topic, o.headers, o.body, o.due_at, \
                        greatest(o.due_at, CASE WHEN o.retry_at IS NULL AND (SELECT ",
     tracks_commit_times!(),

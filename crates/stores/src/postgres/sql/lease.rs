@@ -86,31 +86,31 @@ pub(in crate::postgres) const LEASE: &str = concat!(
                CASE WHEN $10 OR (SELECT yes FROM barred) THEN 0 ELSE $17::bigint END \
                  * interval '1 microsecond' AS ahead \
      ), mine AS MATERIALIZED ( \
-        SELECT l.lane, l.epoch, l.low_watermark, l.lease_until FROM sendoff.lane l WHERE l.owner = $1 \
+        SELECT l.lane, l.epoch, l.floor, l.lease_until FROM sendoff.lane l WHERE l.owner = $1 \
          ORDER BY l.lane FOR NO KEY UPDATE \
      ), back AS MATERIALIZED ( \
-        SELECT m.lane, r.low_watermark FROM mine m \
-          JOIN unnest($6::smallint[], $7::bigint[], $8::bigint[]) AS r (lane, epoch, low_watermark) \
+        SELECT m.lane, r.floor FROM mine m \
+          JOIN unnest($6::smallint[], $7::bigint[], $8::bigint[]) AS r (lane, epoch, floor) \
          USING (lane, epoch) \
      ), given AS ( \
-        UPDATE sendoff.lane l SET owner = NULL, lease_until = NULL, low_watermark = b.low_watermark \
+        UPDATE sendoff.lane l SET owner = NULL, lease_until = NULL, floor = b.floor \
           FROM back b WHERE l.lane = b.lane \
      ), stay AS MATERIALIZED ( \
-        SELECT m.lane, m.epoch, coalesce(k.low_watermark, m.low_watermark) AS low_watermark, \
-               k.low_watermark IS NOT NULL OR NOT $10 AS renews, \
+        SELECT m.lane, m.epoch, coalesce(k.floor, m.floor) AS floor, \
+               k.floor IS NOT NULL OR NOT $10 AS renews, \
                t.ahead > interval '0' AND m.lease_until BETWEEN t.until AND t.until + t.ahead \
-                 AND coalesce(k.low_watermark, m.low_watermark) - m.low_watermark BETWEEN 0 AND $18::bigint AS suffices \
+                 AND coalesce(k.floor, m.floor) - m.floor BETWEEN 0 AND $18::bigint AS suffices \
           FROM term t, mine m \
-          LEFT JOIN unnest($3::smallint[], $4::bigint[], $5::bigint[]) AS k (lane, epoch, low_watermark) \
+          LEFT JOIN unnest($3::smallint[], $4::bigint[], $5::bigint[]) AS k (lane, epoch, floor) \
          USING (lane, epoch) \
          WHERE m.lane NOT IN (SELECT lane FROM back) \
      ), written AS ( \
-        UPDATE sendoff.lane l SET low_watermark = s.low_watermark, \
+        UPDATE sendoff.lane l SET floor = s.floor, \
                lease_until = CASE WHEN s.renews THEN (SELECT until + ahead FROM term) \
                                   ELSE least(l.lease_until, (SELECT until FROM term)) END \
           FROM stay s WHERE l.lane = s.lane AND s.suffices IS NOT TRUE \
      ), kept AS ( \
-        SELECT lane, epoch, low_watermark FROM stay WHERE renews \
+        SELECT lane, epoch, floor FROM stay WHERE renews \
      ), wanted AS MATERIALIZED ( \
         SELECT l.lane FROM sendoff.lane l \
          WHERE (l.owner IS NULL OR NOT ",
@@ -132,11 +132,11 @@ pub(in crate::postgres) const LEASE: &str = concat!(
      ), taken AS ( \
         UPDATE sendoff.lane l SET owner = $1, epoch = l.epoch + 1, \
                                   lease_until = now() + $2 * interval '1 microsecond' \
-          FROM free f WHERE l.lane = f.lane RETURNING l.lane, l.epoch, l.low_watermark \
+          FROM free f WHERE l.lane = f.lane RETURNING l.lane, l.epoch, l.floor \
      ) \
      SELECT NULL::smallint, (SELECT count(*) FROM sendoff.lane), (SELECT relays FROM live) \
-     UNION ALL SELECT lane, epoch, low_watermark FROM kept \
-     UNION ALL SELECT lane, epoch, low_watermark FROM taken"
+     UNION ALL SELECT lane, epoch, floor FROM kept \
+     UNION ALL SELECT lane, epoch, floor FROM taken"
 );
 
 /// Renews only the heartbeat, if [`LEASE`] would change nothing else. $1 to $5 are as there. $6 is the
@@ -156,7 +156,7 @@ pub(in crate::postgres) const RENEW_HEARTBEAT: &str = concat!(
                count(*) FILTER (WHERE l.owner = $1 \
                    AND l.lease_until >= now() + $2::bigint * interval '1 microsecond' \
                    AND l.epoch = ($4::bigint[])[array_position($3::smallint[], l.lane)] \
-                   AND ($5::bigint[])[array_position($3, l.lane)] - l.low_watermark BETWEEN 0 AND $9::bigint) AS current, \
+                   AND ($5::bigint[])[array_position($3, l.lane)] - l.floor BETWEEN 0 AND $9::bigint) AS current, \
                count(*) FILTER (WHERE l.owner <> ALL (ARRAY(SELECT r.id FROM sendoff.relay r)) OR l.owner IS NULL OR NOT ",
     is_leased!(),
     ") AS unattended \
@@ -194,7 +194,7 @@ pub(in crate::postgres) const RELEASE_ORPHANED_HOLDS: &str = concat!(
      ), lowest AS MATERIALIZED (",
     stuck_rows!("", "1"),
     "), mended AS ( \
-        UPDATE sendoff.outbox o SET held = false, retry_at = now(), holds_key = true \
+        UPDATE sendoff.outbox o SET held = false, retry_at = now(), holds = true \
          WHERE o.seq = ANY (",
     unlocked!("lowest"),
     ") AND o.held IS NOT FALSE \

@@ -20,7 +20,7 @@ macro_rules! blocks {
             $b,
             ".quarantined_at) IS NOT NULL AND ",
             $b,
-            ".holds_key)"
+            ".holds)"
         )
     };
 }
@@ -82,7 +82,7 @@ macro_rules! is_stop {
             $o,
             ".held AND ",
             $o,
-            ".holds_key"
+            ".holds"
         )
     };
 }
@@ -251,7 +251,7 @@ macro_rules! requeued {
     () => {
         "quarantined_at = NULL, quarantine_reason = NULL, attempts = 0, \
          retry_at = CASE WHEN o.due_at > now() AND o.quarantine_reason = 'operator' THEN NULL ELSE now() END, \
-         holds_key = o.holds_key OR o.quarantine_reason IS NOT DISTINCT FROM 'operator'"
+         holds = o.holds OR o.quarantine_reason IS NOT DISTINCT FROM 'operator'"
     };
 }
 

@@ -1,7 +1,7 @@
 //! SQL that tells Sendoff's objects from the application's, which may share the schema, and keeps
 //! them private.
 
-use crate::postgres::migrations::{self, DROPPED_FUNCTIONS, DROPPED_RELATIONS, RELATIONS, VERSION};
+use crate::postgres::migrations::{self, DROPPED_FUNCTIONS, RELATIONS, VERSION};
 use crate::postgres::schema_name::SchemaName;
 use crate::postgres::sql::migration_lock;
 
@@ -113,9 +113,9 @@ BEGIN
 END $$"
     );
 
-    // The first migrations also create the objects that a later one drops.
+    // The first migrations also create the functions that a later one drops.
     template
-        .replace("$relations", &array(&[RELATIONS, DROPPED_RELATIONS].concat()))
+        .replace("$relations", &array(RELATIONS))
         .replace("$functions", &array(&[&functions(VERSION), DROPPED_FUNCTIONS].concat()))
 }
 

@@ -219,7 +219,7 @@ GRANT INSERT, UPDATE (run_at, ready_at) ON sendoff.outbox_delivery TO ",
 GRANT INSERT ON sendoff.kept, sendoff.outbox_fanned_out TO ",
             $role,
             ";
-GRANT UPDATE (held, holds_key, parked, attempts, retry_at, quarantined_at, quarantine_reason, last_error)
+GRANT UPDATE (held, holds, parked, attempts, retry_at, quarantined_at, quarantine_reason, last_error)
     ON sendoff.outbox TO ",
             $role,
             ";
@@ -290,7 +290,7 @@ GRANT UPDATE (owner, epoch, lease_until) ON sendoff.lane TO sendoff_operator;
 GRANT INSERT, UPDATE ON sendoff.retention, sendoff.inbox_retention, sendoff.outbox_outcome_retention TO sendoff_operator;
 GRANT DELETE ON sendoff.outbox, sendoff.outbox_subscriber TO sendoff_operator;
 GRANT UPDATE, DELETE ON sendoff.inbox_quarantine TO sendoff_operator;
-GRANT UPDATE (held, holds_key, parked, attempts, retry_at, quarantined_at, quarantine_reason, last_error,
+GRANT UPDATE (held, holds, parked, attempts, retry_at, quarantined_at, quarantine_reason, last_error,
     due_at) ON sendoff.outbox TO sendoff_operator;
 ",
     functions!("sendoff_operator", except "'send', 'send_json', 'send_text', 'cancel', 'emit', 'emit_bytes'")

@@ -115,7 +115,7 @@ macro_rules! settle_published {
                 "1"
             ),
             "), promoted AS ( \
-                UPDATE sendoff.outbox o SET held = false, retry_at = now(), holds_key = true \
+                UPDATE sendoff.outbox o SET held = false, retry_at = now(), holds = true \
                  WHERE o.seq = ANY (ARRAY(SELECT seq FROM lowest)) AND o.held IS NOT FALSE \
              ) \
              SELECT (SELECT count(*) FROM gone), ARRAY( \
@@ -156,7 +156,7 @@ macro_rules! settle {
         SELECT v.* FROM unnest($5::bigint[], $6::smallint[], $7::bigint[], $8::boolean[], \
                                $9::bigint[], $10::integer[], $11::text[], $12::text[], \
                                $13::boolean[]) \
-               AS v (seq, lane, epoch, set_aside, wait, attempts, error, reason, holds_key) \
+               AS v (seq, lane, epoch, set_aside, wait, attempts, error, reason, holds) \
           JOIN ours USING (lane, epoch) \
      ), changed AS ( \
         UPDATE sendoff.outbox o SET \
@@ -167,7 +167,7 @@ macro_rules! settle {
                quarantined_at = CASE WHEN v.set_aside THEN now() END, \
                quarantine_reason = CASE WHEN v.set_aside THEN v.reason END, \
                held = false, \
-               holds_key = v.holds_key, \
+               holds = v.holds, \
                attempts = coalesce(v.attempts, o.attempts), \
                last_error = CASE WHEN v.set_aside OR v.reason IS NULL THEN v.error \
                                  ELSE o.last_error END \
@@ -270,15 +270,15 @@ pub(in crate::postgres) const RELEASE: &str = concat!(
     "), free AS MATERIALIZED ( \
         SELECT s.seq, s.n, k.too_many FROM stuck s JOIN k USING (lane, key) \
      ), floors AS ( \
-        UPDATE sendoff.lane l SET low_watermark = p.seq \
+        UPDATE sendoff.lane l SET floor = p.seq \
           FROM (SELECT k.lane, min(k.seq) AS seq FROM k GROUP BY k.lane) AS p \
-         WHERE l.lane = p.lane AND l.low_watermark > p.seq \
+         WHERE l.lane = p.lane AND l.floor > p.seq \
      ), released AS ( \
         UPDATE sendoff.outbox o \
            SET held = false, \
                retry_at = CASE WHEN o.seq = ANY (ARRAY(SELECT seq FROM free WHERE too_many AND n = 1)) \
                                THEN now() ELSE o.retry_at END, \
-               holds_key = o.holds_key OR o.seq = ANY (ARRAY(SELECT seq FROM free WHERE too_many)) \
+               holds = o.holds OR o.seq = ANY (ARRAY(SELECT seq FROM free WHERE too_many)) \
          WHERE o.seq = ANY (ARRAY(SELECT seq FROM free WHERE n = 1 OR NOT too_many)) RETURNING 1 \
      ) \
      SELECT count(*) FROM released",
@@ -295,7 +295,7 @@ pub(in crate::postgres) const PROMOTE: &str = concat!(
     " \
      ), lowest AS MATERIALIZED (",
     stuck_rows!("", "1"),
-    ") UPDATE sendoff.outbox o SET held = false, retry_at = now(), holds_key = true \
+    ") UPDATE sendoff.outbox o SET held = false, retry_at = now(), holds = true \
       WHERE o.seq = ANY (",
     unlocked!("lowest"),
     ") AND o.held IS NOT FALSE",

@@ -24,7 +24,7 @@ pub(in crate::postgres) const STALL_PROGRESS: &str = concat!(
             (SELECT r.created_at, r.due_at, r.locker, r.id, r.last_error, r.attempts, r.seq FROM ( \
              SELECT o.*, o.xmax::text AS locker, generate_series(l.lane::int, l.lane::int) \
                FROM sendoff.outbox o \
-              WHERE (o.lane, o.seq) > (l.lane, l.low_watermark) AND o.lane <= l.lane AND ",
+              WHERE (o.lane, o.seq) > (l.lane, l.floor) AND o.lane <= l.lane AND ",
     is_ready!("o"),
     "         ORDER BY o.lane, o.seq LIMIT 1) AS r) \
             UNION ALL \

@@ -201,15 +201,15 @@ pub(in crate::postgres) const FREE_IDS: &str = "DELETE FROM sendoff.message_key 
 /// Inserts messages with their publish results, in the order of the arrays.
 pub(in crate::postgres) const STORE: &str = "INSERT INTO sendoff.outbox \
            (id, source, topic, key, headers, body, due_at, attempts, last_error, quarantine_reason, \
-            parked, holds_key, created_at, retry_at, quarantined_at) \
-    SELECT id, source, topic, key, headers, body, due_at, attempts, error, reason, parked, holds_key, \
+            parked, holds, created_at, retry_at, quarantined_at) \
+    SELECT id, source, topic, key, headers, body, due_at, attempts, error, reason, parked, holds, \
            least(committed, now()), \
            CASE WHEN parked IS NULL THEN now() + wait * interval '1 microsecond' ELSE 'infinity' END, \
            CASE WHEN reason IS NOT NULL THEN now() END \
       FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::jsonb[], $6::bytea[], \
                   $7::timestamptz[], $8::integer[], $9::text[], $10::text[], $11::text[], \
                   $12::boolean[], $13::timestamptz[], $14::bigint[]) \
-        AS u (id, source, topic, key, headers, body, due_at, attempts, error, reason, parked, holds_key, \
+        AS u (id, source, topic, key, headers, body, due_at, attempts, error, reason, parked, holds, \
               committed, wait) \
     RETURNING seq";
 

@@ -394,7 +394,7 @@ async fn global_fetch_cost_ignores_non_blocking_failed_rows() {
     let few = Explained::of(&relay, GLOBAL).await;
     client
         .batch_execute(
-            "INSERT INTO sendoff.outbox (id, source, topic, key, retry_at, holds_key) \
+            "INSERT INTO sendoff.outbox (id, source, topic, key, retry_at, holds) \
              SELECT 'f' || n, 'test', 't', 'k' || n, now() + interval '1 day', false \
                FROM generate_series(1, 100000) AS n",
         )

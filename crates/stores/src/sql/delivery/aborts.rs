@@ -4,9 +4,10 @@ use async_trait::async_trait;
 use sendoff_core::Result;
 use sendoff_core::store::delivery::{Abort, AbortStore, DeliveryRow, EndedDelivery};
 
-use super::dialect::{Dialect, Param, Sql};
 use super::read::{in_inbox, integer, names, time};
+use super::statement::{Param, Sql};
 use super::{Deliveries, Purpose, fan_out, history, read, row};
+use crate::sql::dialect::Dialect;
 use crate::sql::value::Fields;
 
 #[async_trait]

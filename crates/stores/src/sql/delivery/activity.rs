@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use sendoff_core::store::delivery::{Attempts, Period, Snapshot};
 
-use super::dialect::{Dialect, Param, Sql, Statement};
 use super::read::{stored_number, text, time};
+use super::statement::{Param, Sql, Statement};
+use crate::sql::dialect::Dialect;
 use crate::sql::time::micros;
 use crate::sql::value::Fields;
 

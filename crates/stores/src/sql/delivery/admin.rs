@@ -13,9 +13,10 @@ use sendoff_core::store::delivery::{
 };
 use sendoff_core::store::{RetainedMessage, task_name};
 
-use super::dialect::{Dialect, Param, Sql};
 use super::read::{self, duration, first_in_line, is_time, number, text, time};
+use super::statement::{Param, Sql};
 use super::{Deliveries, Purpose, activity, claim, fan_out, history, write_limit};
+use crate::sql::dialect::Dialect;
 use crate::sql::value::corrupt;
 
 /// How many of a subscriber's oldest deliveries are searched for one that is not held.

@@ -8,8 +8,9 @@ use sendoff_core::Result;
 use sendoff_core::store::delivery::{Change, Exchange, Update, Want};
 use sendoff_core::time::Timestamp;
 
-use super::dialect::{Dialect, Param, Sql, Statement};
+use super::statement::{Param, Sql, Statement};
 use super::{floor, unsupported};
+use crate::sql::dialect::Dialect;
 
 /// Whether the delivery `f` is neither ready, claimed nor quarantined.
 const IS_IDLE: &str = "coalesce(f.ready_at, f.claim, f.quarantined_at) IS NULL";

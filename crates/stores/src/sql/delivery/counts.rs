@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use sendoff_core::Result;
 use sendoff_core::store::delivery::{DeliveryCount, DeliveryState};
 
-use super::dialect::{Dialect, Sql};
 use super::read::{IS_WAITING, duration, first_in_line, is_time, number, text};
+use super::statement::Sql;
 use super::{Deliveries, Purpose};
+use crate::sql::dialect::Dialect;
 use crate::sql::value::Fields;
 
 const GROUP: &str = "state, queue, quarantine_reason";

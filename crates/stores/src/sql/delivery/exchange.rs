@@ -6,11 +6,12 @@ use std::collections::BTreeSet;
 use sendoff_core::store::delivery::{Claims, Exchange, Update};
 use sendoff_core::{ErrorKind, Result};
 
-use super::dialect::{Dialect, Statement};
+use super::statement::Statement;
 use super::{
     Deliveries, Purpose, application, claim, floor, groups, limits, locked, overtaken, queues,
     read, report, row, schedule, write, write_limit,
 };
+use crate::sql::dialect::Dialect;
 
 /// Who stores the updates.
 #[derive(Clone, Copy, PartialEq, Eq)]

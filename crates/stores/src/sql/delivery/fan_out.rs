@@ -12,9 +12,10 @@ use sendoff_core::message::SUBSCRIBER_PREFIX;
 use sendoff_core::store::RetainedMessage;
 use sendoff_core::store::delivery::{Exchange, MessageNames, NewDelivery, Original};
 
-use super::dialect::{Dialect, Param, Sql, Statement};
 use super::read::MAY_BE_MEMBER;
+use super::statement::{Param, Sql, Statement};
 use super::{claim, floor, overtaken, write, write_limit};
+use crate::sql::dialect::Dialect;
 
 /// A message with deliveries that are made together.
 pub(super) struct Planned<'a> {

@@ -6,8 +6,8 @@ use std::iter::repeat_n;
 use sendoff_core::Result;
 use sendoff_core::store::delivery::{DeliveryRow, Exchange, MessageNames, Original, Subscribers};
 
-use super::dialect::Statement;
 use super::fan_out::Planned;
+use super::statement::Statement;
 use super::{Deliveries, Purpose, fan_out, read, write_limit};
 
 const NAMES_AT_ONCE: usize = 2_000;

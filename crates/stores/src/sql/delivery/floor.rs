@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use sendoff_core::store::delivery::Update;
 
-use super::dialect::{Dialect, Param, Sql, Statement};
+use super::statement::{Param, Sql, Statement};
+use crate::sql::dialect::Dialect;
 
 /// One in this many deliveries leaves a floor, so a search passes about as many dead ones.
 const RAISED_EVERY: u64 = 8;

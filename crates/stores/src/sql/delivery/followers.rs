@@ -2,8 +2,8 @@
 
 use sendoff_core::store::delivery::{BatchMember, Follower, Followers};
 
-use super::dialect::Sql;
 use super::read::{MAY_BE_MEMBER, aborted_at, in_inbox, integer, number, text};
+use super::statement::Sql;
 use crate::sql::value::Fields;
 
 /// Bounds the size of a read. A delivery that may be a member and has longer headers is not fresh.

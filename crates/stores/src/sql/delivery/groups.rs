@@ -4,7 +4,8 @@ use sendoff_core::store::delivery::{DeliveryState, Exchange, GroupWant, QueueSca
 use serde_json::json;
 
 use super::claim;
-use super::dialect::{Dialect, Param, Sql};
+use super::statement::{Param, Sql};
+use crate::sql::dialect::Dialect;
 
 /// The time of a delivery `f`, as the index of groups has it.
 fn ready_at(sql: &Sql) -> &'static str {

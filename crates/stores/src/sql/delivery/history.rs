@@ -5,8 +5,9 @@ use std::time::Duration;
 use sendoff_core::store::FailedAttempt;
 use sendoff_core::store::delivery::{EndedDelivery, HistoryOf};
 
-use super::dialect::{Dialect, Sql, Statement};
 use super::read::{integer, names, number, stored_number, text, time};
+use super::statement::{Sql, Statement};
+use crate::sql::dialect::Dialect;
 use crate::sql::value::Fields;
 
 const TABLE: &str = "sendoff_outbox_outcome";

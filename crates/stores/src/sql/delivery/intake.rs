@@ -6,9 +6,10 @@ use async_trait::async_trait;
 use sendoff_core::store::delivery::{Attempts, DeliveryState, Incoming, IntakeStore};
 use sendoff_core::{Message, Result};
 
-use super::dialect::{Dialect, Param, Sql};
 use super::read::{integer, number};
+use super::statement::{Param, Sql};
 use super::{Deliveries, Purpose, activity, claim, write_limit};
+use crate::sql::dialect::Dialect;
 
 fn weigh(incoming: &Incoming) -> usize {
     write_limit::of_incoming(incoming.message.size_bytes())

@@ -3,8 +3,9 @@
 use sendoff_core::store::delivery::{Exchange, Holder, StoredLimit};
 use sendoff_core::time::Timestamp;
 
-use super::dialect::{Dialect, Param, Sql};
 use super::read::{integer, number, text, time};
+use super::statement::{Param, Sql};
+use crate::sql::dialect::Dialect;
 use crate::sql::value::Fields;
 
 /// A subquery for the newest version of the limit with this name, which is null if there is none.

@@ -4,7 +4,7 @@
 
 use sendoff_core::store::delivery::LocationQuery;
 
-use super::dialect::Dialect;
+use crate::sql::dialect::Dialect;
 
 /// A restored copy has the same system identifier as its original, but another start time.
 const POSTGRES: &str = "SELECT concat(

@@ -12,9 +12,10 @@ use sendoff_core::store::delivery::Update;
 use sendoff_core::{ErrorKind, Result};
 use tokio::time::Instant;
 
-use super::dialect::{Dialect, Param, Sql, Statement};
 use super::read::integer;
+use super::statement::{Param, Sql, Statement};
 use super::{Deliveries, Purpose};
+use crate::sql::dialect::Dialect;
 
 /// After a lock is found, every write looks for locks first, for this long.
 const CAUTIOUS_FOR: Duration = Duration::from_secs(10);

@@ -10,9 +10,10 @@ use sendoff_core::store::delivery::{
 };
 use sendoff_core::time::Timestamp;
 
-use super::dialect::{Dialect, Param, Sql};
 use super::read::{MAY_BE_MEMBER, duration, integer, number, text, time};
+use super::statement::{Param, Sql};
 use super::{Deliveries, Purpose, fan_out};
+use crate::sql::dialect::Dialect;
 use crate::sql::value::Fields;
 
 #[async_trait]

@@ -7,7 +7,6 @@ pub(crate) mod application;
 mod batch;
 mod claim;
 mod counts;
-mod dialect;
 mod exchange;
 mod fan_out;
 mod fan_out_plan;
@@ -29,6 +28,7 @@ mod read;
 mod report;
 mod row;
 mod schedule;
+mod statement;
 mod sweep;
 mod workers;
 mod write;
@@ -51,14 +51,15 @@ use sendoff_core::store::delivery::{
 use sendoff_core::{Error, ErrorKind, Result};
 
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
-pub(crate) use dialect::Param;
-pub(crate) use dialect::{Dialect, Statement};
+pub(crate) use statement::Param;
+pub(crate) use statement::Statement;
 
-use self::dialect::Sql;
 use self::exchange::Writer;
 use self::locked::LastLock;
+use self::statement::Sql;
 use self::write_limit::WriteLimit;
 use super::value::Fields;
+use crate::sql::dialect::Dialect;
 
 pub(crate) const READING: &str = "reading deliveries";
 pub(crate) const WRITING: &str = "changing deliveries";

@@ -4,7 +4,8 @@
 
 use sendoff_core::store::delivery::Update;
 
-use super::dialect::{Dialect, Param, Sql, Statement};
+use super::statement::{Param, Sql, Statement};
+use crate::sql::dialect::Dialect;
 
 /// Marks the quarantined deliveries that these updates overtake, except locked ones. The marked deliveries
 /// leave their line, so the next update of the key does not read them again.

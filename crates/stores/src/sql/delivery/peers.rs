@@ -8,8 +8,8 @@ use sendoff_core::store::delivery::{Peers, Subscribers};
 use serde::de::IgnoredAny;
 
 use super::aborts;
-use super::dialect::Sql;
 use super::read::{has_copies, integer, text, time};
+use super::statement::Sql;
 use crate::sql::value::Fields;
 
 /// The first column says what a row is: a subscriber's topic, a live worker, a live relay, or a flag.

@@ -16,8 +16,9 @@ use sendoff_core::store::delivery::Queues;
 use sendoff_core::time::Timestamp;
 
 use super::Deliveries;
-use super::dialect::{Dialect, Sql};
 use super::read::{duration, text, time};
+use super::statement::Sql;
+use crate::sql::dialect::Dialect;
 use crate::sql::value::Fields;
 
 pub(super) const PAUSES: &str = "SELECT kind, name, 0, 0 FROM sendoff_pause";

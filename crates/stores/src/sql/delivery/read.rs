@@ -7,8 +7,9 @@ use sendoff_core::store::delivery::{
 };
 use sendoff_core::time::Timestamp;
 
-use super::dialect::{Dialect, Param, Sql};
+use super::statement::{Param, Sql};
 use super::{floor, row};
+use crate::sql::dialect::Dialect;
 use crate::sql::value::Fields;
 
 pub(super) fn integer(fields: &mut Fields) -> Option<i64> {

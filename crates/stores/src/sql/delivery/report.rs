@@ -9,8 +9,9 @@ use sendoff_core::store::delivery::{
     BatchAction, BatchCommand, BatchMember, DeliveryStore, Update,
 };
 
-use super::dialect::{Dialect, Param, Sql, Statement};
+use super::statement::{Param, Sql, Statement};
 use super::{Deliveries, Purpose, fan_out, write_limit};
+use crate::sql::dialect::Dialect;
 
 /// A member, its error, and the update that ends its delivery.
 type Ended<'a> = (&'a BatchMember, Option<String>, Option<&'a Update>);

@@ -7,9 +7,10 @@ use sendoff_core::store::delivery::{
     ScheduleStore, Update,
 };
 
-use super::dialect::{Dialect, Param, Sql, Statement};
 use super::read::{self, number, text, time};
+use super::statement::{Param, Sql, Statement};
 use super::{Deliveries, Purpose, claim, floor, history, row, write};
+use crate::sql::dialect::Dialect;
 use crate::sql::value::Fields;
 
 #[async_trait]

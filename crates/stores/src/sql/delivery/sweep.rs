@@ -5,9 +5,10 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use sendoff_core::Result;
 
-use super::dialect::{Dialect, Param, Sql};
 use super::read::{self, integer, number};
+use super::statement::{Param, Sql};
 use super::{Deliveries, Purpose, aborts, activity, claim, fan_out, floor, history, limits};
+use crate::sql::dialect::Dialect;
 use crate::sweep::Sweep;
 
 /// The sweep shares its connection with new messages, so each of its statements must be short.

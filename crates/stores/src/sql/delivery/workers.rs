@@ -7,11 +7,12 @@ use sendoff_core::Result;
 use sendoff_core::store::delivery::{Running, Subscribers, WorkerReport};
 use serde::{Deserialize, Serialize};
 
-use super::dialect::{Dialect, Param, Sql, Statement};
 use super::read::integer;
 #[cfg(feature = "postgres")]
 use super::read::text;
+use super::statement::{Param, Sql, Statement};
 use super::{Deliveries, Purpose, activity, locked};
+use crate::sql::dialect::Dialect;
 
 const REWOUND_AT_ONCE: usize = 500;
 

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use sendoff_core::Result;
 use sendoff_core::store::delivery::{Change, DeliveryState, GiveUp, Release, Update};
 
-use super::dialect::{Dialect, Param, Sql, Statement};
+use super::statement::{Param, Sql, Statement};
 use super::{history, overtaken, read, unsupported};
+use crate::sql::dialect::Dialect;
 
 /// The deliveries `d`, for a statement on these updates' rows.
 ///

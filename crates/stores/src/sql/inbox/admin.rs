@@ -13,7 +13,7 @@ use sendoff_core::time::whole_micros;
 use sendoff_core::{ErrorKind, Message, Result};
 
 use super::guard::DELETE_RECORD;
-use super::{Dialect, InboxTables, Statement};
+use super::{InboxSql, InboxTables, Statement};
 use crate::sql::value::{Fields, Value};
 
 /// Takes the values of [`selection`]. A null matches every row.
@@ -26,7 +26,7 @@ pub(super) fn micros(duration: Duration) -> Value {
 
 /// The retention and the current time. Without the retention's row, records are kept forever.
 async fn read_retention<T: InboxTables>(tables: &T) -> Result<Option<Fields>> {
-    let sql = format!("SELECT keep_for, {} FROM sendoff_inbox_retention", T::DIALECT.now);
+    let sql = format!("SELECT keep_for, {} FROM sendoff_inbox_retention", T::SQL.now);
     Ok(tables.read_inbox("reading the inbox's retention", Statement::new(sql, [])).await?.pop())
 }
 
@@ -47,8 +47,8 @@ pub(crate) async fn sweep<T: InboxTables>(tables: &T, rows_max: u32) -> Result<u
     let (keep_for, now) = (row.integer()?, row.integer()?);
     let cutoff = now.saturating_sub(keep_for);
     let writes = vec![
-        Statement::new(T::DIALECT.sweep_records, [cutoff, rows_max.into()].map(Value::Integer)),
-        Statement::new(T::DIALECT.sweep_claims, [cutoff, now, rows_max.into()].map(Value::Integer)),
+        Statement::new(T::SQL.sweep_records, [cutoff, rows_max.into()].map(Value::Integer)),
+        Statement::new(T::SQL.sweep_claims, [cutoff, now, rows_max.into()].map(Value::Integer)),
     ];
     tables.write_inbox("sweeping the inbox", writes).await
 }
@@ -75,7 +75,7 @@ fn entry(what: &QuarantineEntry) -> [Value; 10] {
 }
 
 pub(crate) async fn quarantine<T: InboxTables>(tables: &T, what: &QuarantineEntry) -> Result<()> {
-    let Dialect { now, requarantine, .. } = T::DIALECT;
+    let InboxSql { now, requarantine, .. } = T::SQL;
     let sql =
         format!("INSERT INTO {ENTRY} VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, {now}) {requarantine}");
 
@@ -99,7 +99,7 @@ async fn end_requeue<T: InboxTables>(tables: &T, what: &QuarantineEntry) -> Resu
             SET reason = ?, error = ?, attempts = ?, quarantined_at = {}, requeued_at = NULL
           WHERE consumer = ? AND source = ? AND id = ? AND topic = ?
             AND coalesce(`key`, '') = coalesce(?, '') AND octet_length(headers) = ? AND octet_length(body) = ?",
-        T::DIALECT.now
+        T::SQL.now
     );
 
     let [names @ .., _headers, _body] = entry(what);
@@ -114,7 +114,7 @@ pub(crate) async fn try_quarantine<T: InboxTables>(
     tables: &T,
     what: &QuarantineEntry,
 ) -> Result<bool> {
-    let Dialect { now, insert_ignore, .. } = T::DIALECT;
+    let InboxSql { now, insert_ignore, .. } = T::SQL;
     let insert =
         format!("{insert_ignore} INTO {ENTRY} VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, {now})");
     let update = format!(
@@ -158,7 +158,7 @@ pub(crate) async fn requeue<T: InboxTables>(tables: &T, which: &WhichDelivery) -
     let sql = format!(
         "UPDATE sendoff_inbox_quarantine SET requeued_at = {}
           WHERE requeued_at IS NULL AND {SELECTED}",
-        T::DIALECT.now
+        T::SQL.now
     );
     tables.write_inbox("requeueing deliveries", vec![Statement::new(sql, selection(which))]).await
 }
@@ -244,7 +244,7 @@ pub(crate) async fn put_in_line<T: InboxTables>(
     line: i64,
     is_held: bool,
 ) -> Result<bool> {
-    let now = T::DIALECT.now;
+    let now = T::SQL.now;
     let held =
         if is_held { format!(", reason = '{HELD}', requeued_at = {now}") } else { String::new() };
     let sql = format!(

@@ -6,7 +6,7 @@ use sendoff_core::Result;
 use sendoff_core::inbox::{Claim, ConsumerName, check_claim};
 
 use super::admin::micros;
-use super::{Dialect, InboxTables, Statement};
+use super::{InboxSql, InboxTables, Statement};
 use crate::sql::value::Value;
 
 const HELD: &str = "consumer = ? AND id = ? AND token = ? AND expires_at IS NOT NULL";
@@ -26,7 +26,7 @@ pub(crate) async fn claim<T: InboxTables>(
     ttl: Duration,
 ) -> Result<Option<Claim>> {
     check_claim(&claim.id, ttl)?;
-    let Dialect { now, insert_ignore, .. } = T::DIALECT;
+    let InboxSql { now, insert_ignore, .. } = T::SQL;
     let [consumer, id] = key(&claim.consumer, &claim.id);
     let values = [token(&claim), micros(ttl), consumer, id];
     // A claim also ends if the clock is set back by more than its duration.
@@ -48,7 +48,7 @@ pub(crate) async fn extend<T: InboxTables>(
     ttl: Duration,
 ) -> Result<bool> {
     check_claim(&claim.id, ttl)?;
-    let now = T::DIALECT.now;
+    let now = T::SQL.now;
     let sql =
         format!("UPDATE sendoff_inbox_claim SET at = {now}, expires_at = {now} + ? WHERE {HELD}");
     let [consumer, id] = key(&claim.consumer, &claim.id);
@@ -69,7 +69,7 @@ pub(crate) async fn remember<T: InboxTables>(
     id: &str,
 ) -> Result<()> {
     check_claim(id, Duration::from_secs(1))?;
-    let now = T::DIALECT.now;
+    let now = T::SQL.now;
     let sql = format!(
         "REPLACE INTO sendoff_inbox_claim (consumer, id, token, at) VALUES (?, ?, '', {now})"
     );
@@ -104,7 +104,7 @@ pub(crate) async fn save_checkpoint<T: InboxTables>(
     value: &str,
     ttl: Duration,
 ) -> Result<()> {
-    let now = T::DIALECT.now;
+    let now = T::SQL.now;
     let sql = format!(
         "REPLACE INTO sendoff_inbox_claim (consumer, id, token, at, expires_at)
          VALUES (?, ?, ?, {now}, {now} + ?)"
@@ -120,7 +120,7 @@ pub(crate) async fn load_checkpoint<T: InboxTables>(
     consumer: &ConsumerName,
     id: &str,
 ) -> Result<Option<String>> {
-    let now = T::DIALECT.now;
+    let now = T::SQL.now;
     let sql = format!(
         "SELECT token FROM sendoff_inbox_claim WHERE consumer = ? AND id = ? AND expires_at > {now}"
     );

@@ -10,7 +10,8 @@ use sendoff_core::Message;
 use sendoff_core::consumer::{DeliveryClaim, HandlerError, StepError};
 use sendoff_core::inbox::{CONSUMER_BYTES_MAX, ConsumerName};
 
-use crate::sql::delivery::{Dialect, Statement, application};
+use crate::sql::delivery::{Statement, application};
+use crate::sql::dialect::Dialect;
 
 pub(crate) const DELETE_RECORD: &str =
     "DELETE FROM sendoff_inbox WHERE consumer = ? AND source = ? AND id = ?";

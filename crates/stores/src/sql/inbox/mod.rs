@@ -14,7 +14,7 @@ use sendoff_core::Result;
 use super::value::{Fields, Value};
 
 /// The SQL that differs between databases.
-pub(crate) struct Dialect {
+pub(crate) struct InboxSql {
     /// The current time in microseconds since 1970.
     pub(crate) now: &'static str,
     /// The keywords of an insert that skips duplicates.
@@ -42,7 +42,7 @@ impl Statement {
 
 /// Runs statements on the store's own connections.
 pub(crate) trait InboxTables {
-    const DIALECT: Dialect;
+    const SQL: InboxSql;
 
     async fn read_inbox(&self, operation: &'static str, query: Statement) -> Result<Vec<Fields>>;
 

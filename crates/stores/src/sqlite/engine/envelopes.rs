@@ -7,7 +7,7 @@ use sendoff_core::store::{EnvelopeRecord, EnvelopeStore};
 
 use super::sql::envelopes as table;
 use crate::external::envelopes::number;
-use crate::external::named_sql::Dialect;
+use crate::sql::dialect::Dialect;
 
 /// The BabelQueue SDKs' `OutboxStore` for `babelqueue_outbox`, on the caller's connection.
 ///

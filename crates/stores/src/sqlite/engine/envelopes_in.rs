@@ -7,7 +7,7 @@ use sqlx::sqlite::SqliteRow;
 use sqlx::{Error, Row, Sqlite, Transaction};
 
 use crate::external::envelopes::{EnvelopeSql, EnvelopeTransaction, EnvelopeValue};
-use crate::external::named_sql::Dialect;
+use crate::sql::dialect::Dialect;
 
 use super::sql::envelopes as table;
 

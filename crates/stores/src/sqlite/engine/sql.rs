@@ -1,8 +1,8 @@
 //! SQLite's SQL for external tables.
 
-use crate::external::named_sql::Dialect;
 use crate::external::names::{literal, table_parts};
 use crate::external::syntax::{Claim, Syntax, is_operand};
+use crate::sql::dialect::Dialect;
 
 pub(super) static SYNTAX: Syntax = Syntax {
     dialect: Dialect::Sqlite,

@@ -2,13 +2,13 @@
 
 use sendoff_core::Result;
 
-use crate::sql::inbox::{Dialect, InboxTables, Statement, impl_claim_admin, impl_inbox_admin};
+use crate::sql::inbox::{InboxSql, InboxTables, Statement, impl_claim_admin, impl_inbox_admin};
 use crate::sql::value::Fields;
 use crate::sqlite::store::SqliteStore;
 use crate::sqlite::{sql, value};
 
 impl InboxTables for SqliteStore {
-    const DIALECT: Dialect = sql::INBOX_DIALECT;
+    const SQL: InboxSql = sql::INBOX_SQL;
 
     async fn read_inbox(&self, operation: &'static str, query: Statement) -> Result<Vec<Fields>> {
         self.admin

@@ -1,12 +1,12 @@
 //! The inbox statements that are specific to SQLite.
 
-use crate::sql::inbox::Dialect;
+use crate::sql::inbox::InboxSql;
 
 /// Admits id ?3 of source ?2 for consumer ?1. Inserts a row only the first time.
 pub(in crate::sqlite) const ADMIT: &str = "INSERT INTO sendoff_inbox (consumer, source, id)
     VALUES (?1, ?2, ?3) ON CONFLICT (consumer, source, id) DO NOTHING";
 
-pub(in crate::sqlite) const INBOX_DIALECT: Dialect = Dialect {
+pub(in crate::sqlite) const INBOX_SQL: InboxSql = InboxSql {
     now: now!(),
     insert_ignore: "INSERT OR IGNORE",
     requarantine: "ON CONFLICT (consumer, source, id) DO UPDATE

@@ -32,7 +32,7 @@ use sendoff_core::worker::in_context;
 use sendoff_core::{Error, ErrorKind, Message};
 
 use super::error::kind_of;
-use crate::sql::delivery::Dialect;
+use crate::sql::dialect::Dialect;
 use crate::sql::inbox::guard::{
     CHECK_CLAIM, DELETE_RECORD, Guard, KEEP_RESULT, RENAME, claim_lost, keep_delivery_result,
     may_have_gone_on, rolled_back,

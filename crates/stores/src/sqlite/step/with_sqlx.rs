@@ -11,7 +11,7 @@ use sendoff_core::{Error, ErrorKind, Message};
 use sqlx::{Executor, Sqlite, SqliteConnection, SqlitePool, Transaction};
 
 use super::{OPERATION, REOPEN};
-use crate::sql::delivery::Dialect;
+use crate::sql::dialect::Dialect;
 use crate::sql::inbox::guard::{
     CHECK_CLAIM, DELETE_RECORD, Guard, KEEP_RESULT, RENAME, claim_lost, keep_delivery_result,
     may_have_gone_on, rolled_back,

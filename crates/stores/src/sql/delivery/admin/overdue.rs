@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use sendoff_core::store::delivery::DeliveryStore;
 use sendoff_core::{ErrorKind, Result};
 
-use crate::sql::delivery::dialect::Sql;
 use crate::sql::delivery::read::{live_worker, number, text};
+use crate::sql::delivery::statement::Sql;
 use crate::sql::delivery::{Deliveries, Purpose};
 use crate::sql::value::Fields;
 

@@ -4,7 +4,8 @@ use super::list::Page;
 use super::record::COLUMNS;
 use super::scans::Filter;
 use super::{details, list, writes};
-use crate::sql::delivery::dialect::{Dialect, Sql};
+use crate::sql::delivery::statement::Sql;
+use crate::sql::dialect::Dialect;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 

@@ -1,7 +1,7 @@
 //! The query for one message's times and results.
 
 use super::record::{self, DELIVERIES, OUTBOX, OUTCOMES, Record};
-use crate::sql::delivery::dialect::Sql;
+use crate::sql::delivery::statement::Sql;
 use crate::sql::delivery::{fan_out, read};
 
 /// The part for a delayed message that an abort has deleted, until a worker records its outcomes.

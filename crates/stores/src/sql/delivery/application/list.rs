@@ -4,7 +4,8 @@ use sendoff_core::store::delivery::{HandlingFilter, HandlingState};
 
 use super::record::{self, DELIVERIES, OUTBOX, OUTCOMES};
 use super::scans::{self, CUT_AT, Filter, Scan};
-use crate::sql::delivery::dialect::{Dialect, Sql};
+use crate::sql::delivery::statement::Sql;
+use crate::sql::dialect::Dialect;
 
 /// What a list takes besides its filter, as SQL.
 pub(super) struct Page {

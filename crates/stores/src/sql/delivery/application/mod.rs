@@ -22,9 +22,10 @@ use serde_json::value::RawValue;
 
 use self::list::Page;
 use self::scans::Filter;
-use super::dialect::{Dialect, Sql, Statement};
 use super::read::{integer, number, stored_number, text, time};
+use super::statement::{Sql, Statement};
 use super::{Deliveries, Purpose};
+use crate::sql::dialect::Dialect;
 use crate::sql::value::Fields;
 
 #[async_trait]

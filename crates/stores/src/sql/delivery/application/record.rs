@@ -4,9 +4,10 @@
 
 use sendoff_core::store::delivery::HandlingState;
 
-use crate::sql::delivery::dialect::{Dialect, Sql};
 use crate::sql::delivery::fan_out;
 use crate::sql::delivery::read::{aborted_at, of_abort};
+use crate::sql::delivery::statement::Sql;
+use crate::sql::dialect::Dialect;
 
 pub(super) const OUTBOX: u8 = 1;
 pub(super) const DELIVERIES: u8 = 2;

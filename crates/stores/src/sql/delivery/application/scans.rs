@@ -12,8 +12,9 @@ use sendoff_core::store::delivery::HandlingState::{
 
 use super::record::{self, DELIVERIES, OUTBOX, OUTCOMES};
 use super::topics;
-use crate::sql::delivery::dialect::{Dialect, Sql};
 use crate::sql::delivery::fan_out;
+use crate::sql::delivery::statement::Sql;
+use crate::sql::dialect::Dialect;
 
 /// A scan that finds this many rows was cut short.
 pub(super) const CUT_AT: u32 = HandlingFilter::SEARCHED_MAX + 1;

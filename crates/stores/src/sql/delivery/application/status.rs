@@ -3,9 +3,10 @@
 use sendoff_core::store::delivery::{DeliveryStatus, HandlingState, HandlingStatus};
 
 use super::record;
-use crate::sql::delivery::dialect::{Dialect, Sql};
 use crate::sql::delivery::fan_out;
 use crate::sql::delivery::read::{stored_number, text};
+use crate::sql::delivery::statement::Sql;
+use crate::sql::dialect::Dialect;
 use crate::sql::value::Fields;
 
 pub(in crate::sql::delivery) fn call(sql: &Sql, source: &str, id: &str) -> String {

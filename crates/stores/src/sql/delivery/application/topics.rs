@@ -1,6 +1,7 @@
 //! Matches a message's topic against the subscribers' patterns, as `TopicPattern::matches` does.
 
-use crate::sql::delivery::dialect::{Dialect, Sql};
+use crate::sql::delivery::statement::Sql;
+use crate::sql::dialect::Dialect;
 
 /// Whether the message `o` is one of the application's own.
 pub(super) const IS_ORDINARY: &str = "substr(o.topic, 1, 9) <> '$sendoff.'";

@@ -1,8 +1,9 @@
 //! The statements that an application runs in its own transaction: those of an abort, and the one that keeps a result.
 
 use super::{record, topics};
-use crate::sql::delivery::dialect::{Dialect, Sql};
 use crate::sql::delivery::fan_out;
+use crate::sql::delivery::statement::Sql;
+use crate::sql::dialect::Dialect;
 
 /// Returns a row for each unfinished message with this id and source. No column is null, which keeps clients simple.
 ///

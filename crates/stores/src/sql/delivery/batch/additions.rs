@@ -7,7 +7,7 @@ use sendoff_core::barrier::MemberName;
 use serde::Deserialize;
 
 use super::barriers::commands;
-use crate::sql::delivery::dialect::Sql;
+use crate::sql::delivery::statement::Sql;
 use crate::sql::delivery::{Deliveries, Purpose, fan_out};
 use crate::sql::value::Fields;
 

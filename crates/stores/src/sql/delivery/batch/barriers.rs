@@ -7,8 +7,9 @@ use sendoff_core::barrier::LIVES;
 use sendoff_core::message::TopicPattern;
 use sendoff_core::store::delivery::{BatchBarrier, BatchCommand, BatchMember, Cancellation};
 
-use crate::sql::delivery::dialect::{Dialect, Param, Sql};
 use crate::sql::delivery::read::{duration, text};
+use crate::sql::delivery::statement::{Param, Sql};
+use crate::sql::dialect::Dialect;
 use crate::sql::value::Fields;
 
 /// Whether the barrier `b` may have members that are not resolved.

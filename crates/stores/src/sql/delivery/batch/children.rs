@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::barriers::{by_expiry, member_value, value_of};
-use crate::sql::delivery::dialect::{Dialect, Param, Sql};
+use crate::sql::delivery::statement::{Param, Sql};
+use crate::sql::dialect::Dialect;
 
 /// A subquery for a value of the parent `b` of the child `c`.
 fn of_parent(sql: &Sql, value: &str) -> String {

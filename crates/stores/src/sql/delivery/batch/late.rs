@@ -7,7 +7,7 @@ use sendoff_core::barrier::{BarrierId, MemberName, Outcome};
 use sendoff_core::store::delivery::BatchCommand;
 
 use super::barriers::{has_succeeded, member_value, value_of};
-use crate::sql::delivery::dialect::{Param, Sql};
+use crate::sql::delivery::statement::{Param, Sql};
 use crate::sql::delivery::{Deliveries, Purpose};
 
 impl Deliveries {

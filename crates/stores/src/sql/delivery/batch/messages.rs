@@ -10,9 +10,10 @@ use sendoff_core::store::delivery::{
 use sendoff_core::time::Timestamp;
 
 use super::barriers::{has_command, member_value, value_of};
-use crate::sql::delivery::dialect::{Dialect, Param, Sql};
 use crate::sql::delivery::fan_out;
 use crate::sql::delivery::read::{MAY_BE_MEMBER, integer, number, text, time};
+use crate::sql::delivery::statement::{Param, Sql};
+use crate::sql::dialect::Dialect;
 use crate::sql::value::Fields;
 
 /// The batch that stored headers name. Only PostgreSQL has checked that they are JSON.

@@ -17,8 +17,8 @@ use sendoff_core::store::delivery::{
 use sendoff_core::time::Timestamp;
 use sendoff_core::{Error, ErrorKind, Result};
 
-use super::dialect::Param;
 use super::read::{duration, integer, text};
+use super::statement::Param;
 use super::{Deliveries, Purpose};
 
 #[async_trait]

@@ -1,5 +1,5 @@
 //! Builds a statement for any of the databases. Tables are written `sendoff_NAME`, and times are
-//! microseconds since 1970.
+//! microseconds since 1970. On MySQL, values are written into the text, so that a transaction takes one round trip.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -7,14 +7,7 @@ use std::time::Duration;
 use sendoff_core::time::whole_micros;
 use serde_json::json;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(dead_code, reason = "each database has a feature")]
-pub(crate) enum Dialect {
-    Postgres,
-    /// Values are written into the text, so that a transaction takes one round trip.
-    MySql,
-    Sqlite,
-}
+use crate::sql::dialect::Dialect;
 
 #[derive(Debug, Clone)]
 pub(crate) enum Param {
