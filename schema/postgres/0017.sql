@@ -30,17 +30,24 @@ SET LOCAL standard_conforming_strings = on;
 --
 -- A repair repeats the earlier migrations, which bring back some old objects. Those are dropped again.
 
--- A relay publishes only while its lease lasts, and cannot renew that while a migration runs. So wait
--- until the old leases have ended, unless an earlier migration in this transaction keeps senders waiting.
+-- A relay publishes only while its lease lasts, and cannot renew that while a migration runs. So wait until the
+-- old leases have ended. Without that wait, an old relay goes on until then, and no other takes its lanes meanwhile.
 DO $$
+DECLARE
+    statement_timeout interval := nullif(current_setting('statement_timeout')::interval, '0');
+    lease_left interval := (SELECT max(r.lease_until) FROM sendoff.relay r WHERE r.version LIKE '0.1.%') - clock_timestamp();
 BEGIN
-    PERFORM pg_sleep(least(extract(epoch FROM max(r.lease_until) - clock_timestamp()), 60))
-       FROM sendoff.relay r
-      WHERE r.version LIKE '0.1.%' AND r.lease_until > clock_timestamp()
-        AND NOT EXISTS (SELECT FROM pg_catalog.pg_locks l
-                         WHERE l.pid = pg_backend_pid() AND l.relation = to_regclass('sendoff.outbox')
-                           AND l.mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock'))
-     HAVING count(*) > 0;
+    -- Earlier statements of this transaction may have locked a table that the application needs.
+    IF EXISTS (SELECT FROM pg_catalog.pg_locks l
+                WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation'
+                  AND l.mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock')) THEN
+        RETURN;
+    END IF;
+
+    -- With an older snapshot, the updates below would conflict with what the old workers write meanwhile.
+    IF lease_left > '0' AND current_setting('transaction_isolation') = 'read committed' THEN
+        PERFORM pg_sleep_for(least(lease_left, statement_timeout / 2, interval '1 minute'));
+    END IF;
 END $$;
 
 CREATE OR REPLACE FUNCTION sendoff.outbox_refuse_old_program() RETURNS trigger
@@ -99,7 +106,9 @@ CREATE TABLE IF NOT EXISTS sendoff.outbox_identity (
 
 INSERT INTO sendoff.outbox_identity (id, made_at, last_earlier_seq)
 SELECT right(replace(gen_random_uuid()::text, '-', ''), 16), clock_timestamp(), coalesce(max(o.seq), 0) FROM sendoff.outbox o
-    ON CONFLICT DO NOTHING;
+    -- A data-only dump of an earlier release has been loaded since the row was made.
+    ON CONFLICT (one) DO UPDATE SET made_at = excluded.made_at, last_earlier_seq = excluded.last_earlier_seq
+    WHERE NOT EXISTS (SELECT FROM sendoff.schema_version v WHERE v.version >= 17);
 
 -- Relays, workers and consumers read the id, and all of them may read the schema's version.
 DO $$
@@ -424,7 +433,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
 END $$;
 PERFORM set_config('standard_conforming_strings', caller_strings, true);
 END;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (17, '3a1d4cbc9cdb9e2e51828b2c7b306b9b', 17);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (17, '1125a509c7c5ef6369d1f56d48009b8f', 17);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN

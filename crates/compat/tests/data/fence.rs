@@ -110,6 +110,30 @@ async fn postgres_waits_until_an_old_lease_has_ended() {
 }
 
 #[tokio::test]
+async fn postgres_does_not_wait_where_that_would_block_the_application_or_fail() {
+    let version_17 = include_str!("../../../../schema/postgres/0017.sql");
+    let lease = "INSERT INTO sendoff.relay (id, lease_until, version) VALUES ('old', now() + interval '55 s', '0.1.7')";
+
+    for start in [
+        "BEGIN; CREATE TABLE orders (n integer)",
+        "BEGIN ISOLATION LEVEL REPEATABLE READ",
+        "BEGIN; SET statement_timeout = '10 s'",
+    ] {
+        let url = fresh_database().unwrap();
+        restore::load_postgres(&url, RELEASE, "postgres.sql", AGE).await;
+        let (client, connection) =
+            tokio_postgres::connect(&url, tokio_postgres::NoTls).await.unwrap();
+        tokio::spawn(connection);
+
+        for statements in [lease, start, version_17, "COMMIT"] {
+            client.batch_execute(statements).await.unwrap();
+        }
+        let live = client.query("SELECT FROM sendoff.relay WHERE lease_until > now()", &[]).await;
+        assert_eq!(live.unwrap().len(), 1, "{start}");
+    }
+}
+
+#[tokio::test]
 async fn mysql_keeps_the_blockers_of_a_dump_that_is_restored_over_the_new_schema() {
     let url = fresh_mysql_database().unwrap();
     restore::load_mysql(&url, RELEASE, "mysql.sql", AGE);

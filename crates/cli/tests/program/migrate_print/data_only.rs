@@ -51,8 +51,15 @@ fn messages_ids_and_settings_are_restored() {
             assert!(new.try_sql(&send).unwrap_err().contains("duplicate key"), "{case:?}");
         }
         new.sql("SELECT sendoff.send('t', 'k', id => '3')");
-        let ids: Vec<_> = new.folder.arrived("t").iter().map(|line| line["id"].clone()).collect();
+        let arrived = new.folder.arrived("t");
+        let ids: Vec<_> = arrived.iter().map(|line| line["id"].clone()).collect();
         assert_eq!(ids, ["1", "2", "3"], "{case:?}");
+
+        // The earlier release may have published the restored messages under their plain source.
+        if is_guided && version < 17 {
+            let is_plain = Vec::from_iter(arrived.iter().map(|line| line["source"] == "sql"));
+            assert_eq!(is_plain, [true, true, false], "{case:?}");
+        }
     }
 }
 

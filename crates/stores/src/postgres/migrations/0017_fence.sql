@@ -6,17 +6,24 @@
 --
 -- A repair repeats the earlier migrations, which bring back some old objects. Those are dropped again.
 
--- A relay publishes only while its lease lasts, and cannot renew that while a migration runs. So wait
--- until the old leases have ended, unless an earlier migration in this transaction keeps senders waiting.
+-- A relay publishes only while its lease lasts, and cannot renew that while a migration runs. So wait until the
+-- old leases have ended. Without that wait, an old relay goes on until then, and no other takes its lanes meanwhile.
 DO $$
+DECLARE
+    statement_timeout interval := nullif(current_setting('statement_timeout')::interval, '0');
+    lease_left interval := (SELECT max(r.lease_until) FROM sendoff.relay r WHERE r.version LIKE '0.1.%') - clock_timestamp();
 BEGIN
-    PERFORM pg_sleep(least(extract(epoch FROM max(r.lease_until) - clock_timestamp()), 60))
-       FROM sendoff.relay r
-      WHERE r.version LIKE '0.1.%' AND r.lease_until > clock_timestamp()
-        AND NOT EXISTS (SELECT FROM pg_catalog.pg_locks l
-                         WHERE l.pid = pg_backend_pid() AND l.relation = to_regclass('sendoff.outbox')
-                           AND l.mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock'))
-     HAVING count(*) > 0;
+    -- Earlier statements of this transaction may have locked a table that the application needs.
+    IF EXISTS (SELECT FROM pg_catalog.pg_locks l
+                WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation'
+                  AND l.mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock')) THEN
+        RETURN;
+    END IF;
+
+    -- With an older snapshot, the updates below would conflict with what the old workers write meanwhile.
+    IF lease_left > '0' AND current_setting('transaction_isolation') = 'read committed' THEN
+        PERFORM pg_sleep_for(least(lease_left, statement_timeout / 2, interval '1 minute'));
+    END IF;
 END $$;
 
 CREATE OR REPLACE FUNCTION sendoff.outbox_refuse_old_program() RETURNS trigger

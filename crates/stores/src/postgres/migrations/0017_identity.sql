@@ -10,7 +10,9 @@ CREATE TABLE IF NOT EXISTS sendoff.outbox_identity (
 
 INSERT INTO sendoff.outbox_identity (id, made_at, last_earlier_seq)
 SELECT right(replace(gen_random_uuid()::text, '-', ''), 16), clock_timestamp(), coalesce(max(o.seq), 0) FROM sendoff.outbox o
-    ON CONFLICT DO NOTHING;
+    -- A data-only dump of an earlier release has been loaded since the row was made.
+    ON CONFLICT (one) DO UPDATE SET made_at = excluded.made_at, last_earlier_seq = excluded.last_earlier_seq
+    WHERE NOT EXISTS (SELECT FROM sendoff.schema_version v WHERE v.version >= 17);
 
 -- Relays, workers and consumers read the id, and all of them may read the schema's version.
 DO $$
