@@ -24,7 +24,8 @@ public final class Testing {
     /** Deletes all messages, deliveries, outcomes, used ids, inbox rows and barriers. It commits as {@link Sendoff#handle} does. */
     public static void reset(Sendoff sendoff) {
         sendoff.transactions.atomically(() -> sendoff.write(db -> {
-            for (String table : (TABLES + (db.isPostgres() ? " barrier" : " barrier_state barrier barrier_lock outbox_blocker")).split(" ")) {
+            String ownTables = db.isPostgres() ? " barrier" : " barrier_state barrier barrier_lock outbox_blocker";
+            for (String table : (TABLES + ownTables).split(" ")) {
                 db.update("DELETE FROM " + db.table(table));
             }
             return null;
