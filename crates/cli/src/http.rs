@@ -1,4 +1,4 @@
-//! The listener for the routes of [`sendoff_server as server`]: connection limits and graceful shutdown.
+//! The listener for the routes of [`sendoff_server`]: connection limits and graceful shutdown.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
